@@ -5,6 +5,9 @@
 //! body in the shard. The codec, replication and permissions treat all functions alike, so a new one
 //! needs no change there.
 
+use std::io::Write;
+
+use crate::ValueType;
 use crate::allowance::Allowance;
 use crate::command::Access;
 
@@ -25,7 +28,8 @@ impl<'b> Call<'b> {
         Self { function, arguments, allowance: Allowance::FULL }
     }
 
-    /// Whether it may take as long as hundreds of others: by an offset it can create a value of any length.
+    /// Whether it may take as long as hundreds of others: it looks at a whole value, or can create one of any
+    /// length by an offset.
     #[cold]
     #[inline(never)]
     pub fn may_take_long(&self) -> bool {
@@ -34,9 +38,42 @@ impl<'b> Call<'b> {
         match self.function {
             Function::SetRange => offset().is_some_and(|byte| byte > NEAR),
             Function::SetBit => offset().is_some_and(|bit| bit > 8 * NEAR),
-            Function::BitField => true,
+            Function::BitField
+            | Function::BitCount
+            | Function::BitPos
+            | Function::Digest
+            | Function::GetRange
+            | Function::DelIfEq
+            | Function::Set => true,
+            _ => self.goes_through_elements(),
+        }
+    }
+
+    /// Whether its answer may have any number of a collection's elements.
+    pub fn has_many_elements(&self) -> bool {
+        use Function::*;
+        match self.function {
+            LPop | RPop | SPop | ZPopMin | ZPopMax | HRandField | SRandMember | ZRandMember => {
+                !self.arguments.0.is_empty()
+            }
+            LRange | LPos | HMGet | HGetAll | HKeys | HVals | SMembers | HScan | SScan | ZScan => {
+                true
+            }
+            ZRange | ZRangeByScore | ZRangeByLex => true,
+            ZRevRange | ZRevRangeByScore | ZRevRangeByLex => true,
             _ => false,
         }
+    }
+
+    /// Whether it may answer, compare or remove any number of them.
+    #[inline(never)]
+    pub fn goes_through_elements(&self) -> bool {
+        use Function::*;
+        self.has_many_elements()
+            || matches!(
+                self.function,
+                LInsert | LRem | LTrim | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex
+            )
     }
 }
 
@@ -70,6 +107,17 @@ macro_rules! functions {
 }
 
 impl Function {
+    /// The kind of value that it works on; strings for those that take any.
+    pub const fn value_type(self) -> ValueType {
+        match self as u16 {
+            32..64 => ValueType::List,
+            64..96 => ValueType::Hash,
+            96..128 => ValueType::Set,
+            128..192 => ValueType::SortedSet,
+            _ => ValueType::String,
+        }
+    }
+
     /// Whether the answer to a change may hold the whole old value, which the requester must have room
     /// for before anything is changed.
     pub const fn returns_value(self) -> bool {
@@ -113,6 +161,138 @@ functions! {
     Object = 16, Read;
     /// Returns the hash of a value.
     Digest = 17, Read;
+    /// Adds to a number within bounds and sets its deadline.
+    IncrEx = 18, Write;
+    /// Returns the length of a value.
+    StrLen = 19, Read;
+    /// Returns a copy of a collection, for another core.
+    CopyOut = 20, Read;
+    /// Stores such a copy, with its deadline.
+    CopyIn = 21, Write;
+    /// Adds to the beginning of a list.
+    LPush = 32, Write;
+    /// Adds to the end of a list.
+    RPush = 33, Write;
+    /// Adds to the beginning of a list that there is.
+    LPushX = 34, Write;
+    /// Adds to the end of a list that there is.
+    RPushX = 35, Write;
+    /// Takes the first elements of a list.
+    LPop = 36, Write;
+    /// Takes the last elements of a list.
+    RPop = 37, Write;
+    /// Returns the length of a list.
+    LLen = 38, Read;
+    /// Returns an element of a list.
+    LIndex = 39, Read;
+    /// Returns a part of a list.
+    LRange = 40, Read;
+    /// Replaces an element of a list.
+    LSet = 41, Write;
+    /// Adds to a list beside an element.
+    LInsert = 42, Write;
+    /// Removes elements with a value from a list.
+    LRem = 43, Write;
+    /// Removes all but a part of a list.
+    LTrim = 44, Write;
+    /// Finds elements of a list.
+    LPos = 45, Read;
+    /// Stores fields of a hash.
+    HSet = 64, Write;
+    /// Stores a field of a hash that has no value.
+    HSetNx = 65, Write;
+    /// Stores fields of a hash, and says only that.
+    HMSet = 66, Write;
+    /// Returns a field of a hash.
+    HGet = 67, Read;
+    /// Returns fields of a hash.
+    HMGet = 68, Read;
+    /// Returns a whole hash.
+    HGetAll = 69, Read;
+    /// Returns the names of all fields of a hash.
+    HKeys = 70, Read;
+    /// Returns the values of all fields of a hash.
+    HVals = 71, Read;
+    /// Returns the number of fields of a hash.
+    HLen = 72, Read;
+    /// Tells whether a hash has a field.
+    HExists = 73, Read;
+    /// Removes fields of a hash.
+    HDel = 74, Write;
+    /// Returns the length of a field of a hash.
+    HStrLen = 75, Read;
+    /// Adds to a number in a field of a hash.
+    HIncrBy = 76, Write;
+    /// Adds to a decimal number in a field of a hash.
+    HIncrByFloat = 77, Write;
+    /// Returns fields of a hash by chance.
+    HRandField = 78, Read;
+    /// Returns some fields of a hash and where to go on.
+    HScan = 79, Read;
+    /// Adds members to a set.
+    SAdd = 96, Write;
+    /// Removes members of a set.
+    SRem = 97, Write;
+    /// Tells whether a set has a member.
+    SIsMember = 98, Read;
+    /// Tells which members a set has.
+    SMIsMember = 99, Read;
+    /// Returns the number of members of a set.
+    SCard = 100, Read;
+    /// Returns all members of a set.
+    SMembers = 101, Read;
+    /// Takes members of a set by chance.
+    SPop = 102, Write;
+    /// Returns members of a set by chance.
+    SRandMember = 103, Read;
+    /// Returns some members of a set and where to go on.
+    SScan = 104, Read;
+    /// Adds members to a sorted set, or changes their scores.
+    ZAdd = 128, Write;
+    /// Adds to the score of a member of a sorted set.
+    ZIncrBy = 129, Write;
+    /// Removes members of a sorted set.
+    ZRem = 130, Write;
+    /// Returns the number of members of a sorted set.
+    ZCard = 131, Read;
+    /// Returns the score of a member of a sorted set.
+    ZScore = 132, Read;
+    /// Returns the scores of members of a sorted set.
+    ZMScore = 133, Read;
+    /// Returns how many members of a sorted set are before one.
+    ZRank = 134, Read;
+    /// Returns how many members of a sorted set are behind one.
+    ZRevRank = 135, Read;
+    /// Counts members of a sorted set within some scores.
+    ZCount = 136, Read;
+    /// Counts members of a sorted set within some names.
+    ZLexCount = 137, Read;
+    /// Returns members of a sorted set.
+    ZRange = 138, Read;
+    /// Returns members of a sorted set within some scores.
+    ZRangeByScore = 139, Read;
+    /// Returns members of a sorted set within some names.
+    ZRangeByLex = 140, Read;
+    /// Returns members of a sorted set, the last one first.
+    ZRevRange = 141, Read;
+    /// Returns members of a sorted set within some scores, the last one first.
+    ZRevRangeByScore = 142, Read;
+    /// Returns members of a sorted set within some names, the last one first.
+    ZRevRangeByLex = 143, Read;
+    /// Takes the first members of a sorted set.
+    ZPopMin = 144, Write;
+    /// Takes the last members of a sorted set.
+    ZPopMax = 145, Write;
+    /// Removes members of a sorted set by their ranks.
+    ZRemRangeByRank = 146, Write;
+    /// Removes members of a sorted set within some scores.
+    ZRemRangeByScore = 147, Write;
+    /// Removes members of a sorted set within some names.
+    ZRemRangeByLex = 148, Write;
+    /// Returns members of a sorted set by chance.
+    ZRandMember = 149, Read;
+    /// Returns some members of a sorted set and where to go on.
+    ZScan = 150, Read;
 }
 
 /// How the bits of several values are combined.
@@ -137,6 +317,22 @@ impl BitOperation {
     }
 }
 
+/// What is asked of the longest common subsequence of two values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommonForm {
+    /// The subsequence.
+    Bytes,
+    /// Its length.
+    Length,
+    /// Where its parts are in each value, the last one first, and its length.
+    Matches {
+        /// Shorter parts are left out.
+        bytes_min: u32,
+        /// With the length of each part.
+        with_lengths: bool,
+    },
+}
+
 /// Arguments of a function: byte strings, each as `$LENGTH\r\n`, its bytes, and two more, `\r\n`, which
 /// are ignored.
 ///
@@ -147,12 +343,15 @@ pub struct Arguments<'b>(pub &'b [u8]);
 
 impl Arguments<'_> {
     /// Appends an argument to a list.
-    pub fn push(list: &mut Vec<u8>, argument: &[u8]) {
-        list.push(b'$');
-        list.extend_from_slice(itoa::Buffer::new().format(argument.len()).as_bytes());
-        list.extend_from_slice(b"\r\n");
-        list.extend_from_slice(argument);
-        list.extend_from_slice(b"\r\n");
+    ///
+    /// # Panics
+    /// If the list has no room.
+    pub fn push(list: &mut impl Write, argument: &[u8]) {
+        let mut digits = itoa::Buffer::new();
+        let length = digits.format(argument.len()).as_bytes();
+        for part in [b"$", length, b"\r\n", argument, b"\r\n"] {
+            list.write_all(part).expect("there is room");
+        }
     }
 }
 

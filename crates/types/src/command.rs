@@ -130,6 +130,14 @@ categories! {
     SLOW "slow" = 11;
     /// May wait for other clients.
     BLOCKING "blocking" = 12;
+    /// Works on lists.
+    LIST "list" = 13;
+    /// Works on sets.
+    SET "set" = 14;
+    /// Works on hashes.
+    HASH "hash" = 15;
+    /// Works on sorted sets.
+    SORTED_SET "sortedset" = 16;
 }
 
 impl Categories {
@@ -137,6 +145,18 @@ impl Categories {
     #[must_use]
     pub const fn and(self, other: Categories) -> Categories {
         Categories(self.0 | other.0)
+    }
+
+    /// These without those of `other`.
+    #[must_use]
+    pub const fn without(self, other: Categories) -> Categories {
+        Categories(self.0 & !other.0)
+    }
+
+    /// The category with this name, in whatever case.
+    pub fn named(name: &[u8]) -> Option<Categories> {
+        let is_it = |(_, known): &&(_, &str)| name.eq_ignore_ascii_case(known.as_bytes());
+        Self::NAMES.iter().find(is_it).map(|(category, _)| *category)
     }
 
     /// Whether all of `other` are among them.

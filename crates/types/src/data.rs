@@ -107,9 +107,14 @@ impl DataWriter<'_> {
 
     /// A byte string of `length` bytes in several parts.
     pub fn bytes_of<'p>(&mut self, length: usize, parts: impl Iterator<Item = &'p [u8]>) {
-        self.line(b'$', itoa::Buffer::new().format(length).as_bytes());
+        self.begin_bytes(length);
         parts.for_each(|part| self.0.extend_from_slice(part));
         self.0.extend_from_slice(b"\r\n");
+    }
+
+    /// The beginning of a byte string of `length` bytes. They follow, and a line break.
+    pub fn begin_bytes(&mut self, length: usize) {
+        self.line(b'$', itoa::Buffer::new().format(length).as_bytes());
     }
 
     /// A list of the next `count` items.

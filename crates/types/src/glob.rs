@@ -1,97 +1,183 @@
-//! Patterns as KEYS, SCAN and CONFIG GET take them.
+//! Patterns as KEYS, SCAN, PSUBSCRIBE and CONFIG GET take them.
+//!
+//! Clients choose both the pattern and what it is compared with, and no pair may take long. So a pattern is
+//! taken apart once: what stands before its first `*` and behind its last one has a fixed place in any text
+//! that matches, and what lies between is looked for in one pass. A text takes as many steps as it has bytes.
+
+use memchr::memmem::Finder;
 
 /// Longest pattern that clients may give, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1024;
-/// How often a text may be looked at again before that is given up for [`matches_in_one_pass`].
-const PASSES_MAX: usize = 8;
+/// Most bytes that a text must have between the first `*` and the last one, unless they are fixed.
+pub const PLACES_MAX: usize = 64;
 
-/// Whether `pattern` matches all of `text`: `*` stands for any bytes, `?` for one, `[a-c_]` for one of
-/// these, `[^a]` for another one, and `\` takes the next byte as it is.
-///
-/// Only the last `*` is ever tried again. A text for which that happens too often, as none does by accident,
-/// is matched in another way, which takes a step for each of its bytes and 64 of the pattern.
-pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut at, mut from) = (0, 0);
-    // Behind the last star, and what it stands for so far.
-    let mut star = None;
-    let mut again = 0;
-    while from < text.len() {
-        if pattern.get(at) == Some(&b'*') {
-            at += 1;
-            star = Some((at, from));
-        } else if let Some(next) = one(&pattern[at..], text[from]) {
-            (at, from) = (at + next, from + 1);
-        } else if let Some((behind, begun)) = star {
-            again += from - begun;
-            if again > PASSES_MAX * text.len() {
-                return matches_in_one_pass(pattern, text);
-            }
-            star = Some((behind, begun + 1));
-            (at, from) = (behind, begun + 1);
-        } else {
-            return false;
-        }
-    }
-    pattern[at..].iter().all(|&byte| byte == b'*')
+/// A pattern: `*` stands for any bytes, `?` for one, `[a-c_]` for one of these, `[^a]` for another one, and
+/// `\` takes the next byte as it is.
+#[derive(Clone, Debug)]
+pub struct Pattern {
+    /// What comes before the first star.
+    head: Box<[u8]>,
+    /// What follows, if there is a star.
+    rest: Option<Rest>,
 }
 
-/// The same, by all places in the pattern at once where the text read so far may have led.
-fn matches_in_one_pass(pattern: &[u8], text: &[u8]) -> bool {
-    /// 64 places: for each byte those that it leads on from, and those with a star, where any byte may stay.
-    struct Places {
-        next: [u64; 256],
-        stars: u64,
-        reached: u64,
+/// What begins with a star.
+#[derive(Clone, Debug)]
+struct Rest {
+    between: Between,
+    /// What comes behind the last star.
+    tail: Box<[u8]>,
+    /// The number of bytes that it matches.
+    tail_places: usize,
+}
+
+/// What has to be found between the first star and the last one.
+#[derive(Clone, Debug)]
+enum Between {
+    /// There is only one.
+    Nothing,
+    /// These bytes.
+    Text(Box<Finder<'static>>),
+    Places(Box<Places>),
+}
+
+/// Up to 64 places of a pattern, each of which matches one byte.
+#[derive(Clone, Debug)]
+struct Places {
+    /// For each byte the places that it matches.
+    matching: [u64; 256],
+    /// The places before which there is a star.
+    behind_star: u64,
+    /// The last one.
+    last: u64,
+}
+
+impl Pattern {
+    /// Takes a pattern apart. `None` if there are more than [`PLACES_MAX`] places between its stars, and not
+    /// just fixed bytes.
+    pub fn new(pattern: &[u8]) -> Option<Self> {
+        let stars: Vec<usize> = parts(pattern)
+            .filter_map(|(at, length)| (pattern[at..at + length] == *b"*").then_some(at))
+            .collect();
+        let (Some(&first), Some(&last)) = (stars.first(), stars.last()) else {
+            return Some(Self { head: pattern.into(), rest: None });
+        };
+        let tail = &pattern[last + 1..];
+        let between = &pattern[last.min(first + 1)..last];
+        let rest = Rest {
+            between: Between::new(between)?,
+            tail: tail.into(),
+            tail_places: parts(tail).count(),
+        };
+        Some(Self { head: pattern[..first].into(), rest: Some(rest) })
     }
-    let new = || Places { next: [0; 256], stars: 0, reached: 0 };
-    let (mut places, mut count, mut at) = (vec![new()], 0, 0);
-    while at < pattern.len() {
-        let (word, bit) = (count / 64, 1 << (count % 64));
-        if pattern[at] == b'*' {
-            places[word].stars |= bit;
-            at += 1;
-            continue;
+
+    /// Whether it matches all of `text`.
+    pub fn matches(&self, text: &[u8]) -> bool {
+        let Some(behind_head) = behind(&self.head, text) else { return false };
+        let Some(Rest { between, tail, tail_places }) = &self.rest else {
+            return behind_head.is_empty();
+        };
+        let Some(middle_bytes) = behind_head.len().checked_sub(*tail_places) else { return false };
+        let (middle, end) = behind_head.split_at(middle_bytes);
+        behind(tail, end).is_some() && between.is_in(middle)
+    }
+}
+
+impl Between {
+    fn new(pattern: &[u8]) -> Option<Self> {
+        if parts(pattern).all(|(at, _)| pattern[at] == b'*') {
+            return Some(Self::Nothing);
         }
-        let next = &mut places[word].next;
-        at += match &pattern[at..] {
-            [b'?', ..] => {
-                next.iter_mut().for_each(|places| *places |= bit);
-                1
+        if !pattern.iter().any(|byte| b"*?[\\".contains(byte)) {
+            return Some(Self::Text(Box::new(Finder::new(pattern).into_owned())));
+        }
+        let mut places = Places { matching: [0; 256], behind_star: 1, last: 0 };
+        let mut place = 1u64;
+        for (at, length) in parts(pattern) {
+            let part = &pattern[at..at + length];
+            if part == b"*" {
+                places.behind_star |= place;
+                continue;
             }
+            if place == 0 {
+                return None;
+            }
+            places.add(part, place);
+            places.last = place;
+            place <<= 1;
+        }
+        Some(Self::Places(Box::new(places)))
+    }
+
+    /// Whether it is in `text`, with anything around.
+    fn is_in(&self, text: &[u8]) -> bool {
+        match self {
+            Self::Nothing => true,
+            Self::Text(finder) => finder.find(text).is_some(),
+            Self::Places(places) => places.are_in(text),
+        }
+    }
+}
+
+impl Places {
+    /// Notes what a part of the pattern matches.
+    fn add(&mut self, part: &[u8], place: u64) {
+        match part {
+            [b'?'] => self.matching.iter_mut().for_each(|places| *places |= place),
             [b'[', class @ ..] => {
                 let mut set = [false; 256];
-                let (length, negated) = ranges(class, |low, high| {
+                let (_, negated) = ranges(class, |low, high| {
                     set[usize::from(low)..=usize::from(high)].fill(true);
                 });
-                for (places, found) in next.iter_mut().zip(set) {
-                    *places |= if found != negated { bit } else { 0 };
+                for (places, found) in self.matching.iter_mut().zip(set) {
+                    *places |= if found != negated { place } else { 0 };
                 }
-                1 + length
             }
-            [b'\\', byte, ..] => {
-                next[usize::from(*byte)] |= bit;
-                2
+            [b'\\', byte] | [byte] => self.matching[usize::from(*byte)] |= place,
+            _ => unreachable!("no other part is longer than a byte"),
+        }
+    }
+
+    /// Follows all ways through the pattern at once.
+    fn are_in(&self, text: &[u8]) -> bool {
+        // The places that may match the next byte.
+        let mut next = 1u64;
+        for &byte in text {
+            let matched = next & self.matching[usize::from(byte)];
+            if matched & self.last != 0 {
+                return true;
             }
-            _ => {
-                next[usize::from(pattern[at])] |= bit;
-                1
-            }
+            next = next & self.behind_star | matched << 1;
+        }
+        false
+    }
+}
+
+/// Where the parts of a pattern begin, and their lengths. Each is a star or matches one byte.
+fn parts(pattern: &[u8]) -> impl Iterator<Item = (usize, usize)> {
+    let mut next = 0;
+    std::iter::from_fn(move || {
+        let at = next;
+        let length = match &pattern[at..] {
+            [] => return None,
+            [b'\\', _, ..] => 2,
+            [b'[', class @ ..] => 1 + ranges(class, |_, _| ()).0,
+            _ => 1,
         };
-        count += 1;
-        if count % 64 == 0 {
-            places.push(new());
-        }
+        next += length;
+        Some((at, length))
+    })
+}
+
+/// What of `text` follows behind a part that matches a pattern without stars.
+fn behind<'t>(mut pattern: &[u8], mut text: &'t [u8]) -> Option<&'t [u8]> {
+    while !pattern.is_empty() {
+        let (&byte, rest) = text.split_first()?;
+        let length = one(pattern, byte)?;
+        (pattern, text) = (&pattern[length..], rest);
     }
-    places[0].reached = 1;
-    for &byte in text {
-        let mut carried = 0;
-        for word in &mut places {
-            let on = word.reached & word.next[usize::from(byte)];
-            word.reached = word.reached & word.stars | on << 1 | carried;
-            carried = on >> 63;
-        }
-    }
-    places[count / 64].reached >> (count % 64) & 1 == 1
+    Some(text)
 }
 
 /// The length of the pattern's first part if it matches `byte`.
@@ -130,8 +216,24 @@ fn ranges(class: &[u8], mut each: impl FnMut(u8, u8)) -> (usize, bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::{matches, matches_in_one_pass};
+    use super::*;
     use proptest::prelude::*;
+
+    fn matches(pattern: &[u8], text: &[u8]) -> bool {
+        Pattern::new(pattern).expect("it is short").matches(text)
+    }
+
+    /// The definition, tried in every way.
+    fn is_match(pattern: &[u8], text: &[u8]) -> bool {
+        match (pattern, text) {
+            ([], _) => text.is_empty(),
+            ([b'*', rest @ ..], _) => (0..=text.len()).any(|at| is_match(rest, &text[at..])),
+            (_, [byte, text @ ..]) => {
+                one(pattern, *byte).is_some_and(|length| is_match(&pattern[length..], text))
+            }
+            _ => false,
+        }
+    }
 
     #[test]
     fn patterns_match_all_of_a_text() {
@@ -142,14 +244,17 @@ mod tests {
             ("maxmemory", "maxmemory-policy", false),
             ("?ave", "save", true),
             ("a*b*c", "axxbyyd", false),
+            ("a*a", "a", false),
             ("", "a", false),
             ("h[ae]llo", "hello", true),
             ("h[^e]llo", "hello", false),
             ("h[a-b]llo", "hbllo", true),
             ("h[b-a]llo", "hallo", true),
             ("user:[0-9]*", "user:17", true),
+            ("*[0-9]?:*", "user:17:name", true),
             ("\\*", "*", true),
             ("\\*", "a", false),
+            ("[*]", "*", true),
             ("[\\]]", "]", true),
             ("[a", "a", true),
             ("a\\", "a\\", true),
@@ -159,19 +264,28 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_of_stars_takes_no_time() {
-        let pattern = [&b"a*"[..]; 60].concat();
-        assert!(!matches(&[&pattern[..], b"b"].concat(), &[b'a'; 20_000]));
+    fn what_lies_between_stars_is_short_or_fixed() {
+        let places = |count| [&b"*a*"[..], &b"?".repeat(count), b"*"].concat();
+        assert!(Pattern::new(&places(PLACES_MAX - 1)).is_some());
+        assert!(Pattern::new(&places(PLACES_MAX)).is_none());
+        for long in [b"a".repeat(1000), b"?".repeat(1000)] {
+            let within = [b"*", &long[..], b"*"].concat();
+            assert_eq!(Pattern::new(&within).is_some(), long[0] == b'a');
+            let around = [&long[..], b"*?*", &long].concat();
+            assert!(Pattern::new(&around).is_some_and(|around| around.matches(&[b'a'; 2001])));
+        }
     }
 
     #[test]
-    fn nor_does_one_that_nearly_matches_everywhere() {
-        let nearly = [&b"*"[..], &[b'a'; 1000], b"b"].concat();
-        let mut text = vec![b'a'; 60_000];
-        // Step by step this would take a minute.
-        (0..200).for_each(|_| assert!(!matches(&nearly, &text)));
-        text.push(b'b');
-        assert!(matches(&nearly, &text));
+    fn no_pattern_takes_long() {
+        let class = [&b"*["[..], &[b'x'; 900], b"a]"].concat();
+        let nearly = [&b"*"[..], &[b'a'; 1000]].concat();
+        let text = vec![b'a'; 60_000];
+        for pattern in [&b"*a".repeat(60)[..], b"*a*a*a*a*a*a*a*a*a?b", &class, &nearly] {
+            // Step by step this would take minutes.
+            let pattern = Pattern::new(&[pattern, b"b*"].concat()).expect("not too many places");
+            (0..200).for_each(|_| assert!(!pattern.matches(&text)));
+        }
     }
 
     proptest! {
@@ -184,17 +298,12 @@ mod tests {
         }
 
         #[test]
-        fn both_ways_agree(
-            pattern in prop::collection::vec(prop::sample::select(b"*?[]^-\\aab".to_vec()), 0..100),
-            text in "[ab]{0,80}",
+        fn every_pattern_does_what_its_definition_says(
+            pattern in prop::collection::vec(prop::sample::select(b"**?[]^-\\aab".to_vec()), 0..12),
+            text in "[ab]{0,10}",
         ) {
             let text = text.as_bytes();
-            prop_assert_eq!(matches_in_one_pass(&pattern, text), matches(&pattern, text));
-        }
-
-        #[test]
-        fn no_pattern_upsets_it(pattern in prop::collection::vec(prop::sample::select(b"*?[]^-\\ab".to_vec()), 0..12), text in "[ab]{0,8}") {
-            matches(&pattern, text.as_bytes());
+            prop_assert_eq!(matches(&pattern, text), is_match(&pattern, text));
         }
     }
 }

@@ -19,9 +19,9 @@ use crate::time::Instant;
 /// Length of a window.
 pub const SPAN: Duration = Duration::from_secs(60);
 /// Maximum lines of one kind and source in a window.
-pub const PER_SOURCE: u32 = 4;
+pub(crate) const PER_SOURCE: u32 = 4;
 /// Maximum lines of one kind in a window, all sources together.
-pub const PER_KIND: u32 = 64;
+pub(crate) const PER_KIND: u32 = 64;
 /// Maximum sources tracked, all kinds together. Further ones are limited only by kind.
 const SOURCES_MAX: usize = 1024;
 
@@ -52,11 +52,19 @@ pub enum LogKind {
     Subscriber,
     /// A client could not log in.
     Login,
+    /// A user lacked a right.
+    Denial,
+    /// A client has changed a user.
+    Users,
+    /// A TLS handshake has failed.
+    Handshake,
+    /// The TLS files were read again.
+    Certificates,
 }
 
 impl LogKind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [LogKind; 12] = [
+    pub const ALL: [LogKind; 16] = [
         LogKind::Refused,
         LogKind::RefusedBy,
         LogKind::Members,
@@ -69,6 +77,10 @@ impl LogKind {
         LogKind::AcceptAdmin,
         LogKind::Subscriber,
         LogKind::Login,
+        LogKind::Denial,
+        LogKind::Users,
+        LogKind::Handshake,
+        LogKind::Certificates,
     ];
 
     /// The subject of the lines, for the line that counts them.
@@ -86,6 +98,10 @@ impl LogKind {
             LogKind::AcceptAdmin => "admin connections that could not be accepted",
             LogKind::Subscriber => "subscribers that were closed",
             LogKind::Login => "refused logins",
+            LogKind::Denial => "refused commands",
+            LogKind::Users => "changed users",
+            LogKind::Handshake => "failed TLS handshakes",
+            LogKind::Certificates => "reloaded certificates",
         }
     }
 }

@@ -5,7 +5,7 @@
 //! encoded. All protocols (text, meta, classic binary, compact binary) map to these few operations;
 //! they differ only in how the answer is written, which is up to the protocol.
 
-use crate::call::Call;
+use crate::call::{Call, Function};
 use crate::command::Access;
 use crate::data::Data;
 use crate::hash::KeyHash;
@@ -97,6 +97,12 @@ impl Operation<'_> {
         }
     }
 
+    /// Whether its answer is computed, or a copy of a value that it replaces: it cannot be sent from an item.
+    #[inline]
+    pub fn returns_copy(&self) -> bool {
+        matches!(self, Operation::Call(call) if call.function != Function::GetDel)
+    }
+
     /// The longest value that its answer may bring; `None` if that is always short.
     #[inline]
     pub fn allowance(&mut self) -> Option<&mut Allowance> {
@@ -149,7 +155,7 @@ impl Get {
 
     /// The same read, which leaves leases to others.
     #[must_use]
-    pub fn without_lease(self) -> Self {
+    pub(crate) fn without_lease(self) -> Self {
         Self { lease: false, ..self }
     }
 
@@ -359,6 +365,8 @@ pub enum Response<'s> {
     Number(Number<'s>),
     /// Arithmetic: the stored value is not an unsigned 64-bit decimal.
     NonNumeric,
+    /// Any operation that needs the value: it is of another type.
+    WrongType,
     /// Store: larger than the item size limit. For `refusal_removes` the old value is gone.
     TooLarge,
     /// Store or arithmetic: no free memory, and nothing can be evicted.
@@ -380,6 +388,8 @@ pub enum Response<'s> {
     Uncertain,
     /// Any operation on a key of other nodes: too much waits for them. It has not been executed.
     Busy,
+    /// Any operation: the client's user may not ask for it. It has not been executed.
+    Forbidden,
 }
 
 impl Response<'_> {
@@ -433,7 +443,7 @@ pub struct Hit<'s> {
 impl Hit<'_> {
     /// Whether the value is left out.
     #[inline]
-    pub fn lacks_value(&self) -> bool {
+    pub(crate) fn lacks_value(&self) -> bool {
         self.value_bytes > 0 && self.value.is_empty()
     }
 }

@@ -1,10 +1,10 @@
-//! Who may use a node: users and their passwords.
+//! Who may use a node: users, their passwords and their rights.
 //!
-//! A password is known by its hash only, and hashes are compared in constant time, all of them for each
-//! login: neither a core dump nor a clock tells what is in the file. The hash is a fast one. Refused for
-//! now: a slow one, which protects guessable passwords from those who have read the file, but takes
-//! milliseconds, so that logging in would have to leave the core.
+//! A password is known by a fast hash, and hashes are compared in constant time. A file may hold slow hashes
+//! instead, which protect guessable passwords from those who have read it. Such a password is verified once, off
+//! the cores, and known by its fast hash from then on: a pool of a thousand connections costs what one does.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -15,6 +15,11 @@ pub const DEFAULT_USER: &[u8] = b"default";
 pub const NAME_BYTES_MAX: usize = 255;
 /// See [`NAME_BYTES_MAX`].
 pub const PASSWORD_BYTES_MAX: usize = 1024;
+
+/// Most passwords that rules or slow hashes give one user.
+const PASSWORDS_MAX: usize = 8;
+/// With so many users, no command makes another.
+const USERS_MAX: usize = 1024;
 
 /// What a client says to be let in.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,6 +37,12 @@ impl fmt::Debug for Credentials<'_> {
 }
 
 impl Credentials<'_> {
+    /// What is kept of them while a client waits for their verification.
+    pub fn attempt(&self) -> Attempt {
+        let user = &self.user[..self.user.len().min(NAME_BYTES_MAX + 1)];
+        Attempt { user: user.into(), hash: self.hash() }
+    }
+
     fn hash(&self) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_derive_key("ringlane login 1");
         hasher.update(&(self.user.len() as u64).to_le_bytes());
@@ -41,24 +52,117 @@ impl Credentials<'_> {
     }
 }
 
+/// Credentials without the password itself.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Attempt {
+    /// The name that was given.
+    pub user: Box<[u8]>,
+    hash: blake3::Hash,
+}
+
 /// A user.
 #[derive(Debug, PartialEq, Eq)]
 pub struct User {
-    /// The name: any bytes but a colon or the end of a line.
+    /// The name.
     pub name: Box<[u8]>,
+    rights: Arc<Rights>,
+    is_limited: bool,
+}
+
+impl User {
+    /// A user with these rights.
+    pub fn new(name: &[u8], rights: Arc<Rights>) -> Arc<Self> {
+        Arc::new(Self { name: name.into(), is_limited: !rights.are_unlimited(), rights })
+    }
+
+    /// What it may do.
+    pub fn rights(&self) -> &Rights {
+        &self.rights
+    }
+
+    /// The same, unless it may do everything.
+    #[inline]
+    pub fn limited_rights(&self) -> Option<&Rights> {
+        self.is_limited.then_some(&self.rights)
+    }
 }
 
 /// All users of a node.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Users {
-    /// One for each line of the file: a user may have several passwords, so that clients can change
-    /// theirs one by one.
-    entries: Vec<(blake3::Hash, Arc<User>)>,
+    accounts: BTreeMap<Box<[u8]>, Account>,
+    /// Any slow hash. Where there is nothing else to verify, this is, so that time does not tell who is a user.
+    decoy: Option<Arc<str>>,
+    /// Slow hashes whose passwords have been presented.
+    learned: Vec<(Attempt, Arc<str>)>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Account {
+    user: Arc<User>,
+    is_enabled: bool,
+    /// A user may have several passwords, so that clients can change theirs one by one.
+    fast_hashes: Vec<blake3::Hash>,
+    /// Those of passwords that no client has presented yet, in the PHC string format.
+    slow_hashes: Vec<Arc<str>>,
+}
+
+impl Account {
+    fn new(name: &[u8], rights: Arc<Rights>, is_enabled: bool) -> Self {
+        let user = User::new(name, rights);
+        Self { user, is_enabled, fast_hashes: Vec::new(), slow_hashes: Vec::new() }
+    }
+
+    /// Applies a rule of `ACL SETUSER` to it, or to the `rights` that it is to get.
+    fn apply(
+        &mut self,
+        rule: &[u8],
+        rights: &mut Rights,
+        is_command: fn(&str) -> bool,
+    ) -> Result<(), &'static str> {
+        if rule.len() > PASSWORD_BYTES_MAX + 1 {
+            return Err("it is too long");
+        }
+        let password = || Credentials { user: &self.user.name, password: &rule[1..] }.hash();
+        match &rule.to_ascii_lowercase()[..] {
+            b"on" => self.is_enabled = true,
+            b"off" => self.is_enabled = false,
+            [b'>', ..] if self.fast_hashes.contains(&password()) => {}
+            [b'>', ..] if self.fast_hashes.len() >= PASSWORDS_MAX => {
+                return Err("too many passwords");
+            }
+            [b'>', _, ..] => self.fast_hashes.push(password()),
+            [b'<', ..] if !self.slow_hashes.is_empty() => {
+                return Err(
+                    "a hash of the file may be of the same password: resetpass removes all",
+                );
+            }
+            [b'<', ..] if !self.fast_hashes.contains(&password()) => {
+                return Err("no such password has been used: resetpass removes all");
+            }
+            [b'<', ..] => self.fast_hashes.retain(|known| *known != password()),
+            b"resetpass" => (self.fast_hashes, self.slow_hashes) = (Vec::new(), Vec::new()),
+            b"reset" => {
+                *rights = Rights::NONE;
+                *self = Self::new(&self.user.name, Arc::new(Rights::NONE), false);
+            }
+            _ => rights.apply(std::str::from_utf8(rule).or(Err("Syntax error"))?, is_command)?,
+        }
+        Ok(())
+    }
+}
+
+fn check_name(name: &[u8]) -> Result<(), &'static str> {
+    let is_odd = |byte: &u8| *byte == b' ' || byte.is_ascii_control();
+    match (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.iter().any(is_odd) {
+        true => Ok(()),
+        false => Err("a name has 1 to 255 bytes and no spaces"),
+    }
 }
 
 impl fmt::Debug for Users {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Users({})", self.entries.len())
+        write!(f, "Users({})", self.count())
     }
 }
 
@@ -89,12 +193,12 @@ impl fmt::Display for UsersError {
 
 impl Users {
     /// The users of a file as memcached's `--auth-file` has it: lines of the form `user:password`. Empty
-    /// lines are ignored.
+    /// lines are ignored. They may do everything.
     ///
     /// # Errors
     /// The first line that is wrong.
     pub fn parse(file: &[u8]) -> Result<Self, UsersError> {
-        let mut entries = Vec::new();
+        let (mut users, everything) = (Self::default(), Arc::new(Rights::all()));
         for (line, number) in file.split(|&byte| byte == b'\n').zip(1..) {
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             if line.is_empty() {
@@ -109,33 +213,121 @@ impl Users {
                 return Err(UsersError::TooLong(number));
             }
             let hash = Credentials { user, password }.hash();
-            entries.push((hash, Arc::new(User { name: user.into() })));
+            let new = || Account::new(user, everything.clone(), true);
+            users.accounts.entry(user.into()).or_insert_with(new).fast_hashes.push(hash);
         }
-        if entries.is_empty() { Err(UsersError::Empty) } else { Ok(Self { entries }) }
+        if users.accounts.is_empty() { Err(UsersError::Empty) } else { Ok(users) }
     }
 
-    /// Number of user names with a password.
+    /// Adds a user whose passwords are known by slow hashes.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn add(
+        &mut self,
+        name: &[u8],
+        rights: Rights,
+        slow_hashes: Vec<String>,
+    ) -> Result<(), &'static str> {
+        check_name(name)?;
+        if slow_hashes.len() > PASSWORDS_MAX {
+            return Err("a user has at most 8 passwords");
+        }
+        let mut account = Account::new(name, rights.into(), true);
+        account.slow_hashes = slow_hashes.into_iter().map(Arc::from).collect();
+        self.decoy = self.decoy.take().or(account.slow_hashes.first().cloned());
+        self.accounts.insert(name.into(), account);
+        Ok(())
+    }
+
+    /// Applies all rules of `ACL SETUSER` to a user, or none. A new one is disabled and may do nothing.
+    ///
+    /// # Errors
+    /// An error for the client. It gives the number of a wrong rule, since the rule may be a password.
+    pub fn set<'r>(
+        &mut self,
+        name: &[u8],
+        rules: impl Iterator<Item = &'r [u8]>,
+        is_command: fn(&str) -> bool,
+    ) -> Result<(), String> {
+        check_name(name).map_err(|why| format!("ERR {why}"))?;
+        let mut account = match self.accounts.get(name) {
+            Some(account) => account.clone(),
+            None if self.count() < USERS_MAX => Account::new(name, Arc::new(Rights::NONE), false),
+            None => return Err(format!("ERR users beyond {USERS_MAX} come from the file only")),
+        };
+        let mut rights = account.user.rights().clone();
+        for (rule, number) in rules.zip(1..) {
+            let wrong = |why| format!("ERR Error in ACL SETUSER modifier {number}: {why}");
+            account.apply(rule, &mut rights, is_command).map_err(wrong)?;
+        }
+        account.user = User::new(name, rights.into());
+        self.accounts.insert(name.into(), account);
+        Ok(())
+    }
+
+    /// Removes a user; false if there is none of this name.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.accounts.remove(name).is_some()
+    }
+
+    /// Number of users.
     pub fn count(&self) -> usize {
-        self.entries.len()
+        self.accounts.len()
     }
 
-    /// The user with this name and password.
-    pub fn find(&self, credentials: &Credentials<'_>) -> Option<&Arc<User>> {
-        self.with_hash(&credentials.hash())
+    /// Their names, in order.
+    pub fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.accounts.keys().map(|name| &**name)
     }
 
-    fn with_hash(&self, hash: &blake3::Hash) -> Option<&Arc<User>> {
-        // Hashes compare in constant time, and none of them is left out.
-        self.entries.iter().fold(None, |found, (known, user)| match known == hash {
-            true => Some(user),
-            false => found,
+    /// Each as a line of `ACL LIST`, without passwords.
+    pub fn descriptions(&self) -> impl ExactSizeIterator<Item = String> {
+        self.accounts.values().map(|Account { user, is_enabled, .. }| {
+            let (name, state) =
+                (String::from_utf8_lossy(&user.name), if *is_enabled { "on" } else { "off" });
+            format!("user {name} {state}{}", user.rights)
         })
+    }
+
+    /// The enabled user with this name, for a client that has proved in another way who it is.
+    pub fn named(&self, name: &[u8]) -> Option<&Arc<User>> {
+        self.enabled(name).map(|account| &account.user)
+    }
+
+    /// The user whose password this is known to be.
+    fn find(&self, attempt: &Attempt) -> Option<&Arc<User>> {
+        let account = self.enabled(&attempt.user)?;
+        account.fast_hashes.contains(&attempt.hash).then_some(&account.user)
+    }
+
+    /// The slow hashes with which an unknown password is compared.
+    fn slow_hashes(&self, name: &[u8]) -> Vec<Arc<str>> {
+        let own = self.enabled(name).map(|account| account.slow_hashes.clone());
+        own.filter(|own| !own.is_empty()).unwrap_or_else(|| self.decoy.iter().cloned().collect())
+    }
+
+    /// Notes that the password of an attempt has this slow hash. False if that is not its user's.
+    fn learn(&mut self, attempt: &Attempt, slow_hash: &str) -> bool {
+        let Some(account) = self.accounts.get_mut(&attempt.user) else { return false };
+        let Some(at) = account.slow_hashes.iter().position(|own| **own == *slow_hash) else {
+            return false;
+        };
+        self.learned.push((attempt.clone(), account.slow_hashes.remove(at)));
+        account.fast_hashes.push(attempt.hash);
+        true
+    }
+
+    fn enabled(&self, name: &[u8]) -> Option<&Account> {
+        self.accounts.get(name).filter(|account| account.is_enabled)
     }
 }
 
 mod logins;
+mod rights;
 
-pub use logins::{LoginRefusal, Logins, WRONG_LOGINS_MAX, WRONG_LOGINS_SPAN};
+pub use logins::{LoginRefusal, Logins, Verification, WRONG_LOGINS_MAX, WRONG_LOGINS_SPAN};
+pub use rights::{Denial, KeyUse, Rights};
 
 #[cfg(test)]
 mod tests {
@@ -143,7 +335,7 @@ mod tests {
 
     fn find(users: &Users, user: &str, password: &str) -> bool {
         let credentials = Credentials { user: user.as_bytes(), password: password.as_bytes() };
-        let found = users.find(&credentials);
+        let found = users.find(&credentials.attempt());
         assert!(found.is_none_or(|found| *found.name == *user.as_bytes()));
         found.is_some()
     }
@@ -189,7 +381,7 @@ mod tests {
     fn nothing_prints_a_password() {
         let users = Users::parse(b"alice:secret").unwrap();
         let credentials = Credentials { user: b"alice", password: b"secret" };
-        let shown = format!("{users:?} {credentials:?} {:?}", users.find(&credentials));
+        let shown = format!("{users:?} {credentials:?} {:?}", users.find(&credentials.attempt()));
         assert!(shown.contains("alice") && !shown.contains("secret"), "{shown}");
     }
 }

@@ -76,6 +76,7 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
         Response::NotFound => writer.put(&[answer::NOT_FOUND]),
         Response::Deleted => writer.put(&[answer::DELETED]),
         Response::NonNumeric => writer.put(&[answer::NON_NUMERIC]),
+        Response::WrongType => writer.put(&[answer::WRONG_TYPE]),
         Response::TooLarge => writer.put(&[answer::TOO_LARGE]),
         Response::OutOfMemory => writer.put(&[answer::OUT_OF_MEMORY]),
         Response::NotCreated => writer.put(&[answer::NOT_CREATED]),
@@ -88,6 +89,7 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
             writer.put_u32(*value_bytes);
             writer.put(request);
         }
+        Response::Forbidden => unreachable!("the core of the connection says so itself"),
         Response::Busy => writer.put(&[answer::BUSY]),
         Response::Data(data) => {
             writer.put(&[answer::DATA]);
@@ -176,6 +178,7 @@ pub fn decode_response(message: &[u8]) -> Result<Response<'_>, CodecError> {
         answer::NOT_FOUND => Response::NotFound,
         answer::DELETED => Response::Deleted,
         answer::NON_NUMERIC => Response::NonNumeric,
+        answer::WRONG_TYPE => Response::WrongType,
         answer::TOO_LARGE => Response::TooLarge,
         answer::OUT_OF_MEMORY => Response::OutOfMemory,
         answer::NOT_CREATED => Response::NotCreated,

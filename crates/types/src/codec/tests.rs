@@ -288,6 +288,7 @@ fn answers_without_content_take_one_byte() {
         Response::NotFound,
         Response::Deleted,
         Response::NonNumeric,
+        Response::WrongType,
         Response::TooLarge,
         Response::OutOfMemory,
         Response::NotCreated,

@@ -4,12 +4,13 @@
 //! whatever it says, so that nobody can try a dictionary. A wrong login that is repeated counts once: a
 //! client with an outdated password tells an attacker nothing, and must not keep out others at its address.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
+use std::mem;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Credentials, User, Users};
+use super::{Attempt, Credentials, PASSWORD_BYTES_MAX, User, Users};
 use crate::time::Instant;
 
 /// Different wrong logins that an address may try within [`WRONG_LOGINS_SPAN`].
@@ -18,12 +19,26 @@ pub const WRONG_LOGINS_MAX: usize = 16;
 pub const WRONG_LOGINS_SPAN: Duration = Duration::from_secs(60);
 /// Addresses whose wrong logins are counted. When there are more, all are forgotten.
 const SOURCES_MAX: usize = 4096;
+/// Different passwords that may wait for their slow hashes; a further one is refused.
+const VERIFICATIONS_MAX: usize = 64;
 
 /// The users of a node, and the wrong logins of late.
-#[derive(Debug)]
 pub struct Logins {
     users: Users,
     wrong: HashMap<Option<IpAddr>, Tried, ahash::RandomState>,
+    /// In order; the first may be under way.
+    verifications: VecDeque<Verification>,
+    revision: u64,
+}
+
+/// A password that has to be compared with slow hashes.
+#[derive(Clone)]
+pub struct Verification {
+    attempt: Attempt,
+    /// The password.
+    pub password: Box<[u8]>,
+    /// The hashes, in the PHC string format.
+    pub hashes: Vec<Arc<str>>,
 }
 
 /// The different wrong logins from one address.
@@ -40,30 +55,57 @@ pub enum LoginRefusal {
     Wrong,
     /// Too many different ones came from this address: nothing was compared.
     TooMany,
+    /// Too many passwords wait to be verified: nothing was compared.
+    Busy,
 }
 
 impl Logins {
     /// Lets these users in.
     pub fn new(users: Users) -> Self {
         let hasher = ahash::RandomState::with_seeds(1, 2, 3, 4);
-        Self { users, wrong: HashMap::with_hasher(hasher) }
+        Self {
+            users,
+            wrong: HashMap::with_hasher(hasher),
+            verifications: VecDeque::new(),
+            revision: 0,
+        }
     }
 
-    /// Lets these users in from now on, and forgets wrong logins: they may have become right.
-    pub fn replace(&mut self, users: Users) {
-        *self = Self::new(users);
+    /// Who may log in.
+    pub fn users(&self) -> &Users {
+        &self.users
     }
 
-    /// The user whom these credentials from `source` belong to; `None` is a client of this host.
-    ///
-    /// # Errors
-    /// Why there is none.
+    /// Differs whenever the users may have changed.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Changes the users, and forgets wrong logins: they may have become right.
+    pub fn change<T>(&mut self, change: impl FnOnce(&mut Users) -> T) -> T {
+        self.revision += 1;
+        self.wrong.clear();
+        change(&mut self.users)
+    }
+
+    /// Lets these users in from now on. Returns the former ones, which take a while to drop.
+    #[must_use = "drop them where nobody waits"]
+    pub fn replace(&mut self, mut users: Users) -> Users {
+        // Who has logged in before need not queue behind those who guess.
+        for (attempt, slow_hash) in &self.users.learned {
+            users.learn(attempt, slow_hash);
+        }
+        self.change(|known| mem::replace(known, users))
+    }
+
+    /// The user whom these credentials from `source` belong to, or why there is none; a source of `None` is a
+    /// client of this host. `None` if they have to be verified first: ask [`Logins::outcome`] afterwards.
     pub fn check(
         &mut self,
         credentials: &Credentials<'_>,
         source: Option<IpAddr>,
         now: Instant,
-    ) -> Result<Arc<User>, LoginRefusal> {
+    ) -> Option<Result<Arc<User>, LoginRefusal>> {
         let source = source.map(network);
         let is_over = |tried: &Tried| now.since(tried.since) >= WRONG_LOGINS_SPAN;
         if self.wrong.get(&source).is_some_and(is_over) {
@@ -71,20 +113,52 @@ impl Logins {
         }
         let tried = self.wrong.get(&source).map_or(&[][..], |tried| &tried.hashes);
         if tried.len() >= WRONG_LOGINS_MAX {
-            return Err(LoginRefusal::TooMany);
+            return Some(Err(LoginRefusal::TooMany));
         }
-        let hash = credentials.hash();
-        if let Some(user) = self.users.with_hash(&hash) {
-            return Ok(user.clone());
+        let attempt = credentials.attempt();
+        let outcome = self.outcome(&attempt);
+        if matches!(outcome, Some(Ok(_))) || tried.contains(&attempt.hash) {
+            return outcome;
         }
-        if !tried.contains(&hash) {
-            if self.wrong.len() >= SOURCES_MAX && !self.wrong.contains_key(&source) {
-                self.wrong.clear();
+        let (hashes, password) = (self.users.slow_hashes(credentials.user), credentials.password);
+        if outcome.is_some() && !hashes.is_empty() && password.len() <= PASSWORD_BYTES_MAX {
+            if self.verifications.len() >= VERIFICATIONS_MAX {
+                return Some(Err(LoginRefusal::Busy));
             }
-            let first = || Tried { since: now, hashes: Vec::new() };
-            self.wrong.entry(source).or_insert_with(first).hashes.push(hash);
+            let (attempt, password) = (attempt.clone(), password.into());
+            self.verifications.push_back(Verification { attempt, password, hashes });
         }
-        Err(LoginRefusal::Wrong)
+        // It counts as wrong until it is found right, so that one address cannot fill the queue.
+        if self.wrong.len() >= SOURCES_MAX && !self.wrong.contains_key(&source) {
+            self.wrong.clear();
+        }
+        let first = || Tried { since: now, hashes: Vec::new() };
+        self.wrong.entry(source).or_insert_with(first).hashes.push(attempt.hash);
+        self.outcome(&attempt)
+    }
+
+    /// What has come of an attempt that was checked; `None` while it is being verified.
+    pub fn outcome(&self, attempt: &Attempt) -> Option<Result<Arc<User>, LoginRefusal>> {
+        match self.users.find(attempt) {
+            Some(user) => Some(Ok(user.clone())),
+            None if self.verifications.iter().any(|it| it.attempt == *attempt) => None,
+            None => Some(Err(LoginRefusal::Wrong)),
+        }
+    }
+
+    /// What is to be verified next. It stays that until [`Logins::end_verification`].
+    pub fn next_verification(&self) -> Option<&Verification> {
+        self.verifications.front()
+    }
+
+    /// Ends it, with the hash that is the password's, if any.
+    pub fn end_verification(&mut self, matching: Option<&str>) {
+        let Verification { attempt, .. } = self.verifications.pop_front().expect("one was begun");
+        if matching.is_some_and(|hash| self.users.learn(&attempt, hash)) {
+            for tried in self.wrong.values_mut() {
+                tried.hashes.retain(|hash| *hash != attempt.hash);
+            }
+        }
     }
 }
 
@@ -116,7 +190,7 @@ mod tests {
         now: Instant,
     ) -> Result<(), LoginRefusal> {
         let credentials = Credentials { user: b"alice", password: password.as_bytes() };
-        logins.check(&credentials, source.parse().ok(), now).map(|_| ())
+        logins.check(&credentials, source.parse().ok(), now).expect("no hash is slow").map(|_| ())
     }
 
     #[test]
@@ -134,13 +208,39 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_hash_is_computed_once_and_lets_in_only_its_own_user() {
+        let mut users = Users::default();
+        users.add(b"alice", crate::users::Rights::NONE, vec!["slow".into()]).unwrap();
+        users.add(b"bob", crate::users::Rights::NONE, vec![]).unwrap();
+        let mut logins = Logins::new(users.clone());
+        for user in [&b"nobody"[..], b"bob", b"alice"] {
+            let credentials = Credentials { user, password: b"alice's" };
+            assert!((0..100).all(|_| logins.check(&credentials, None, NOW).is_none()));
+            logins.end_verification(Some("slow"));
+            let outcome = logins.check(&credentials, None, NOW).expect("it is known by now");
+            assert_eq!(outcome.is_ok(), user == b"alice");
+            assert!(logins.next_verification().is_none());
+        }
+        for guess in 0..=VERIFICATIONS_MAX as u8 {
+            let credentials = Credentials { user: b"alice", password: &[guess] };
+            let outcome = logins.check(&credentials, Some([10, 0, 0, guess].into()), NOW);
+            assert_eq!(
+                outcome,
+                (guess == VERIFICATIONS_MAX as u8).then_some(Err(LoginRefusal::Busy))
+            );
+        }
+        drop(logins.replace(users));
+        assert_eq!(log_in(&mut logins, "alice's", "10.0.1.1", NOW), Ok(()));
+    }
+
+    #[test]
     fn an_outdated_password_keeps_nobody_out_however_often_it_comes() {
         let mut logins = logins();
         for _ in 0..10 * WRONG_LOGINS_MAX {
             assert_eq!(log_in(&mut logins, "old", "10.0.0.1", NOW), Err(LoginRefusal::Wrong));
         }
         assert_eq!(log_in(&mut logins, "secret", "10.0.0.1", NOW), Ok(()));
-        logins.replace(Users::parse(b"alice:old").unwrap());
+        drop(logins.replace(Users::parse(b"alice:old").unwrap()));
         assert_eq!(log_in(&mut logins, "old", "10.0.0.1", NOW), Ok(()));
     }
 

@@ -1,0 +1,96 @@
+//! Databases that change places: SWAPDB gives clients the keys of one database under the number of another.
+//!
+//! Items keep the number that they have, and each core knows which one that is for the databases of its
+//! clients. So two databases of any size are exchanged at once, and as long as nobody has done that, it costs
+//! requests nothing.
+
+use crate::hash::KeyHash;
+use crate::key::{Database, Databases};
+
+/// For each database that clients know, the number that its items have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DatabaseMap {
+    stored: [Database; Database::COUNT_MAX],
+    is_identity: bool,
+}
+
+impl Default for DatabaseMap {
+    /// All have their own.
+    fn default() -> Self {
+        let mut databases = Database::all();
+        let stored = std::array::from_fn(|_| databases.next().expect("as many as there can be"));
+        Self { stored, is_identity: true }
+    }
+}
+
+impl DatabaseMap {
+    /// Whether each has its own.
+    #[inline]
+    pub fn is_identity(&self) -> bool {
+        self.is_identity
+    }
+
+    /// Exchanges the items of two databases.
+    pub fn swap(&mut self, [one, other]: [Database; 2]) {
+        self.stored.swap(one.index(), other.index());
+        self.is_identity = *self == Self { is_identity: self.is_identity, ..Self::default() };
+    }
+
+    /// The number that the items of `database` have.
+    pub fn stored(&self, database: Database) -> Database {
+        self.stored[database.index()]
+    }
+
+    /// The database as clients know it whose items have the number `stored`.
+    pub fn shown(&self, stored: Database) -> Database {
+        Database::all().find(|database| self.stored(*database) == stored).expect("all are in use")
+    }
+
+    /// The numbers that the items of `databases` have.
+    pub fn stored_in(&self, databases: Databases) -> Databases {
+        databases
+            .iter()
+            .map(|database| self.stored(database))
+            .fold(Databases::NONE, Databases::with)
+    }
+
+    /// The hash under which a key is stored.
+    #[inline]
+    pub fn stored_hash(&self, hash: KeyHash) -> KeyHash {
+        if self.is_identity {
+            return hash;
+        }
+        let database = hash.database();
+        // Done twice, it leads back to the first database.
+        hash.in_database(database).in_database(self.stored(database))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hash::HashSecret;
+    use crate::key::Key;
+
+    #[test]
+    fn two_databases_change_places_and_change_back() {
+        let secret = HashSecret::of_seed(1);
+        let [zero, one, two] = [0, 1, 2].map(|number| Database::new(number).expect("a low number"));
+        let hash = |database| KeyHash::of_key(Key { database, bytes: b"key" }, &secret);
+        let mut map = DatabaseMap::default();
+        assert!(map.is_identity() && map.stored_hash(hash(one)) == hash(one));
+        map.swap([zero, one]);
+        map.swap([one, two]);
+        assert_eq!([zero, one, two].map(|database| map.stored(database)), [one, two, zero]);
+        assert_eq!([one, two, zero].map(|database| map.shown(database)), [zero, one, two]);
+        assert_eq!(
+            [zero, one, two].map(|it| map.stored_hash(hash(it))),
+            [one, two, zero].map(hash)
+        );
+        assert_eq!(map.stored_in(Databases::only(two).with(zero)), Databases::only(zero).with(one));
+        map.swap([one, two]);
+        assert!(!map.is_identity());
+        map.swap([one, zero]);
+        assert!(map.is_identity());
+    }
+}

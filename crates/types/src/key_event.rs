@@ -1,0 +1,328 @@
+//! What becomes of keys, as Redis' keyspace notifications call it, and which of that clients are told.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::call::Function;
+use crate::request::{Operation, Store, StoreMode};
+
+macro_rules! events {
+    ($(#[doc = $meaning:literal] $variant:ident = $name:literal, $class:literal;)*) => {
+        /// What has become of a key.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[repr(u8)]
+        pub enum KeyEvent { $(#[doc = $meaning] $variant,)* }
+
+        impl KeyEvent {
+            /// All of them, in the order of their numbers.
+            const ALL: &'static [KeyEvent] = &[$(KeyEvent::$variant,)*];
+
+            /// What Redis calls it.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// The letter of its class in [`KeyspaceEvents`].
+            const fn class(self) -> char {
+                match self { $(Self::$variant => $class,)* }
+            }
+        }
+    };
+}
+
+events! {
+    /// It has a value, and had none.
+    New = "new", 'n';
+    /// It has another value.
+    Set = "set", '$';
+    /// Something was added to its value, at either end.
+    Append = "append", '$';
+    /// A part of its value was overwritten.
+    SetRange = "setrange", '$';
+    /// Bits of its value were changed.
+    SetBit = "setbit", '$';
+    /// Its number has changed.
+    IncrBy = "incrby", '$';
+    /// Its decimal number has changed.
+    IncrByFloat = "incrbyfloat", '$';
+    /// It has more elements at its beginning.
+    LPush = "lpush", 'l';
+    /// It has more elements at its end.
+    RPush = "rpush", 'l';
+    /// Its first elements were taken.
+    LPop = "lpop", 'l';
+    /// Its last elements were taken.
+    RPop = "rpop", 'l';
+    /// One of its elements was replaced.
+    LSet = "lset", 'l';
+    /// It has an element more in between.
+    LInsert = "linsert", 'l';
+    /// Some of its elements were removed.
+    LRem = "lrem", 'l';
+    /// Only a part of it was left.
+    LTrim = "ltrim", 'l';
+    /// Some of its fields have other values.
+    HSet = "hset", 'h';
+    /// Some of its fields were removed.
+    HDel = "hdel", 'h';
+    /// The number in one of its fields has changed.
+    HIncrBy = "hincrby", 'h';
+    /// The decimal number in one of its fields has changed.
+    HIncrByFloat = "hincrbyfloat", 'h';
+    /// It has more members.
+    SAdd = "sadd", 's';
+    /// Some of its members were removed.
+    SRem = "srem", 's';
+    /// Some of its members were taken.
+    SPop = "spop", 's';
+    /// It has more members, or other scores.
+    ZAdd = "zadd", 'z';
+    /// One of its members has another score.
+    ZIncr = "zincr", 'z';
+    /// Some of its ranked members were removed.
+    ZRem = "zrem", 'z';
+    /// Its lowest members were taken.
+    ZPopMin = "zpopmin", 'z';
+    /// Its highest members were taken.
+    ZPopMax = "zpopmax", 'z';
+    /// Members were removed by their ranks.
+    ZRemRangeByRank = "zremrangebyrank", 'z';
+    /// Members were removed by their scores.
+    ZRemRangeByScore = "zremrangebyscore", 'z';
+    /// Members were removed by their names.
+    ZRemRangeByLex = "zremrangebylex", 'z';
+    /// It was removed.
+    Deleted = "del", 'g';
+    /// It has another deadline.
+    Expire = "expire", 'g';
+    /// It has no deadline any more.
+    Persist = "persist", 'g';
+    /// Its value is another key's now.
+    RenameFrom = "rename_from", 'g';
+    /// It has the value of a key that was renamed.
+    RenameTo = "rename_to", 'g';
+    /// Its value is in another database now.
+    MoveFrom = "move_from", 'g';
+    /// It has the value that it had in another database.
+    MoveTo = "move_to", 'g';
+    /// It has a copy of another key's value.
+    CopyTo = "copy_to", 'g';
+    /// Its deadline has passed.
+    Expired = "expired", 'x';
+    /// Others needed its memory.
+    Evicted = "evicted", 'e';
+}
+
+impl KeyEvent {
+    /// What a request is called if it has changed an item.
+    pub fn of(operation: &Operation<'_>) -> Self {
+        match operation {
+            Operation::Store(Store { mode: StoreMode::Append | StoreMode::Prepend, .. }) => {
+                Self::Append
+            }
+            Operation::Arithmetic(_) => Self::IncrBy,
+            Operation::Call(call) => match call.function {
+                Function::SetRange => Self::SetRange,
+                Function::IncrBy | Function::IncrEx => Self::IncrBy,
+                Function::IncrByFloat => Self::IncrByFloat,
+                Function::SetBit | Function::BitField => Self::SetBit,
+                Function::Expire | Function::Persist => Self::Expire,
+                Function::LPush | Function::LPushX => Self::LPush,
+                Function::RPush | Function::RPushX => Self::RPush,
+                Function::HSet | Function::HMSet | Function::HSetNx => Self::HSet,
+                Function::ZIncrBy => Self::ZIncr,
+                Function::LPop => Self::LPop,
+                Function::RPop => Self::RPop,
+                Function::LSet => Self::LSet,
+                Function::LInsert => Self::LInsert,
+                Function::LRem => Self::LRem,
+                Function::LTrim => Self::LTrim,
+                Function::HDel => Self::HDel,
+                Function::HIncrBy => Self::HIncrBy,
+                Function::HIncrByFloat => Self::HIncrByFloat,
+                Function::SAdd => Self::SAdd,
+                Function::SRem => Self::SRem,
+                Function::SPop => Self::SPop,
+                Function::ZAdd => Self::ZAdd,
+                Function::ZRem => Self::ZRem,
+                Function::ZPopMin => Self::ZPopMin,
+                Function::ZPopMax => Self::ZPopMax,
+                Function::ZRemRangeByRank => Self::ZRemRangeByRank,
+                Function::ZRemRangeByScore => Self::ZRemRangeByScore,
+                Function::ZRemRangeByLex => Self::ZRemRangeByLex,
+                _ => Self::Set,
+            },
+            Operation::Get(get) if get.vivify.is_none() => Self::Expire,
+            _ => Self::Set,
+        }
+    }
+
+    /// What it is called if no value is left: what takes a value elsewhere has a name of its own.
+    #[must_use]
+    pub fn without_value(self) -> Self {
+        match self {
+            Self::RenameTo => Self::RenameFrom,
+            Self::MoveTo => Self::MoveFrom,
+            _ => Self::Deleted,
+        }
+    }
+}
+
+/// A change of one key, which may be up to three events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyChange {
+    /// What has happened.
+    pub event: KeyEvent,
+    /// The key had no value.
+    pub is_new: bool,
+    /// The value came with a deadline.
+    pub sets_deadline: bool,
+}
+
+impl KeyChange {
+    /// A change that is one event.
+    pub const fn only(event: KeyEvent) -> Self {
+        Self { event, is_new: false, sets_deadline: false }
+    }
+
+    /// The events, in Redis' order.
+    pub fn events(self) -> impl Iterator<Item = KeyEvent> {
+        let expires = self.sets_deadline.then_some(KeyEvent::Expire);
+        self.is_new.then_some(KeyEvent::New).into_iter().chain([self.event]).chain(expires)
+    }
+
+    /// In one byte, never 0.
+    pub const fn to_byte(self) -> u8 {
+        1 + self.event as u8 + ((self.is_new as u8) << 6) + ((self.sets_deadline as u8) << 7)
+    }
+
+    /// What [`KeyChange::to_byte`] has made a byte of; `None` of 0.
+    pub fn from_byte(byte: u8) -> Option<Self> {
+        let event = (byte & 0x3f).checked_sub(1)?;
+        Some(Self {
+            event: KeyEvent::ALL[event as usize],
+            is_new: byte & 0x40 != 0,
+            sets_deadline: byte & 0x80 != 0,
+        })
+    }
+}
+
+/// The letters of Redis' setting `notify-keyspace-events`, in the order in which it shows them. Those for
+/// streams and modules have no events here.
+const LETTERS: &str = "g$lshzxetdnKE";
+/// How many of them `A` stands for.
+const ALL_LETTERS: u32 = 10;
+
+/// Which events clients are told, and on which channels: the setting `notify-keyspace-events` of Redis.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyspaceEvents(u16);
+
+impl KeyspaceEvents {
+    /// From [`KeyspaceEvents::bits`].
+    pub const fn from_bits(bits: u16) -> Self {
+        Self(bits)
+    }
+
+    /// A bit for each letter.
+    pub const fn bits(self) -> u16 {
+        self.0
+    }
+
+    fn has(self, letter: char) -> bool {
+        bit(letter).is_some_and(|bit| self.0 & bit != 0)
+    }
+
+    /// Whether each key has a channel, which tells its events.
+    pub fn are_by_key(self) -> bool {
+        self.has('K')
+    }
+
+    /// Whether each event has a channel, which tells its keys.
+    pub fn are_by_event(self) -> bool {
+        self.has('E')
+    }
+
+    /// Whether an event is told.
+    pub fn contain(self, event: KeyEvent) -> bool {
+        self.has(event.class())
+    }
+
+    /// Whether there is anything to tell.
+    pub fn are_told(self) -> bool {
+        let channels = 0b11 << (LETTERS.len() - 2);
+        self.0 & channels != 0 && self.0 & !channels != 0
+    }
+}
+
+fn bit(letter: char) -> Option<u16> {
+    LETTERS.find(letter).map(|at| 1 << at)
+}
+
+impl FromStr for KeyspaceEvents {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, &'static str> {
+        let mut bits = 0;
+        for letter in text.chars() {
+            bits |= match letter {
+                'A' => (1 << ALL_LETTERS) - 1,
+                'm' => return Err("Misses of keys are not told here."),
+                _ => bit(letter).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?,
+            };
+        }
+        Ok(Self(bits))
+    }
+}
+
+impl fmt::Display for KeyspaceEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = (1 << ALL_LETTERS) - 1;
+        let has_all = self.0 & all == all;
+        if has_all {
+            f.write_str("A")?;
+        }
+        let rest = if has_all { self.0 & !all } else { self.0 };
+        let mut shown =
+            LETTERS.chars().filter(|letter| bit(*letter).is_some_and(|bit| rest & bit != 0));
+        shown.try_for_each(|letter| write!(f, "{letter}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_read_and_written_as_redis_does() {
+        for (text, shown) in [
+            ("", Some("")),
+            ("KEA", Some("AKE")),
+            ("Ex", Some("xE")),
+            ("KEx", Some("xKE")),
+            ("g$K", Some("g$K")),
+            ("KE$lshzxetdg", Some("AKE")),
+            ("nE", Some("nE")),
+            ("q", None),
+            ("Km", None),
+        ] {
+            let events = text.parse::<KeyspaceEvents>().ok();
+            assert_eq!(events.map(|events| events.to_string()).as_deref(), shown, "{text}");
+        }
+        let told = |text: &str| text.parse::<KeyspaceEvents>().expect("letters").are_told();
+        assert!(told("KA") && told("Ex") && !told("KE") && !told("A") && !told(""));
+    }
+
+    #[test]
+    fn a_change_fits_into_a_byte() {
+        for &event in KeyEvent::ALL {
+            for [is_new, sets_deadline] in [[false, true], [true, false], [true, true]] {
+                let change = KeyChange { event, is_new, sets_deadline };
+                assert_eq!(KeyChange::from_byte(change.to_byte()), Some(change));
+            }
+        }
+        assert_eq!(KeyChange::from_byte(0), None);
+        let change = KeyChange { event: KeyEvent::Set, is_new: true, sets_deadline: true };
+        let names: Vec<&str> = change.events().map(KeyEvent::name).collect();
+        assert_eq!(names, ["new", "set", "expire"]);
+    }
+}

@@ -1,0 +1,322 @@
+//! What a user may do, written in the rules of Redis' ACL, for the commands of every protocol.
+//!
+//! Stricter than Redis in one way: what lists, counts or removes all keys needs the right to all keys, so that
+//! users with prefixes of their own cannot see or harm each other. Refused: keys that may be written but not read
+//! (`%W~`), since too many writes answer with what they have found.
+
+use std::fmt;
+
+use crate::command::Categories;
+use crate::glob::Pattern;
+use crate::key::{Database, Databases};
+
+/// Most rules of one user, and bytes of a rule: each request may be compared with all of them.
+const RULES_MAX: usize = 64;
+const RULE_BYTES_MAX: usize = 128;
+/// Most patterns with several stars: each searches the whole of a name, however long that is.
+const SEARCHES_MAX: usize = 4;
+
+/// The rights of a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rights {
+    /// Of those that concern a command, the last one says whether it is allowed.
+    commands: Vec<(Commands, bool)>,
+    keys: Vec<(Names, KeyUse)>,
+    channels: Vec<Names>,
+    databases: Databases,
+}
+
+/// What is done with a key. The right to write includes the right to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeyUse {
+    /// It is read.
+    Read,
+    /// It may be changed.
+    Write,
+}
+
+/// What a user lacks the right to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// The command.
+    Command,
+    /// One of its keys.
+    Key,
+    /// One of its channels.
+    Channel,
+    /// Its database.
+    Database,
+}
+
+/// The commands that a rule concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Commands {
+    All,
+    Category(Categories),
+    /// With their subcommands.
+    Named(String),
+}
+
+/// A pattern of keys or channels, as it was written and ready to be compared.
+#[derive(Clone, Debug)]
+struct Names(String, Pattern);
+
+impl Rights {
+    /// Those of a new user: no command, key or channel, in any database.
+    pub const NONE: Self = Self {
+        commands: Vec::new(),
+        keys: Vec::new(),
+        channels: Vec::new(),
+        databases: Databases::ALL,
+    };
+
+    /// The right to everything.
+    pub fn all() -> Self {
+        let mut rights = Self::NONE;
+        for rule in ["+@all", "~*", "&*"] {
+            rights.apply(rule, |_| false).expect("a valid rule");
+        }
+        rights
+    }
+
+    /// Adds a rule. `is_command` knows the names of commands.
+    ///
+    /// # Errors
+    /// What is wrong with it. The rights are of no use then.
+    pub fn apply(&mut self, rule: &str, is_command: fn(&str) -> bool) -> Result<(), &'static str> {
+        if rule.len() > RULE_BYTES_MAX || rule.contains(char::is_whitespace) {
+            return Err("a rule has at most 128 bytes and no spaces");
+        }
+        let sign = rule.find(['+', '-', '~', '&', '=']).map_or(rule.len(), |at| at + 1);
+        match (rule[..sign].to_ascii_lowercase().as_str(), &rule[sign..]) {
+            ("+", name) => self.decide(Commands::named(name, is_command)?, true),
+            ("-", name) => self.decide(Commands::named(name, is_command)?, false),
+            ("allcommands", _) => self.decide(Commands::All, true),
+            ("nocommands", _) => self.decide(Commands::All, false),
+            ("~" | "%rw~", text) => add_once(&mut self.keys, (Names::new(text)?, KeyUse::Write)),
+            ("%r~", text) => add_once(&mut self.keys, (Names::new(text)?, KeyUse::Read)),
+            ("%w~", _) => return Err("who may write a key may read it: use ~"),
+            ("allkeys", _) => self.keys = vec![(Names::new("*")?, KeyUse::Write)],
+            ("resetkeys", _) => self.keys.clear(),
+            ("&", text) => add_once(&mut self.channels, Names::new(text)?),
+            ("allchannels", _) => self.channels = vec![Names::new("*")?],
+            ("resetchannels", _) => self.channels.clear(),
+            ("db=", list) => self.databases = databases(list).ok_or("databases are 0 to 15")?,
+            ("alldbs", _) => self.databases = Databases::ALL,
+            _ => return Err("Syntax error"),
+        }
+        let patterns = self.keys.iter().map(|(names, _)| names).chain(&self.channels);
+        if patterns.filter(|Names(text, _)| text.matches('*').count() > 1).count() > SEARCHES_MAX {
+            return Err("a user has at most 4 patterns with several stars");
+        }
+        match self.commands.len() + self.keys.len() + self.channels.len() {
+            ..=RULES_MAX => Ok(()),
+            _ => Err("a user has at most 64 rules"),
+        }
+    }
+
+    fn decide(&mut self, commands: Commands, is_allowed: bool) {
+        self.commands.retain(|(earlier, _)| *earlier != commands && commands != Commands::All);
+        self.commands.push((commands, is_allowed));
+    }
+
+    /// Whether nothing can be denied.
+    pub fn are_unlimited(&self) -> bool {
+        self.commands == [(Commands::All, true)]
+            && self.databases == Databases::ALL
+            && self.check_all_keys(KeyUse::Write).is_ok()
+            && self.check_channel_pattern(b"*").is_ok()
+    }
+
+    /// Checks the command of this name and these categories.
+    pub fn check_command(&self, name: &str, categories: Categories) -> Result<(), Denial> {
+        let last = self.commands.iter().rfind(|(commands, _)| commands.include(name, categories));
+        require(last.is_some_and(|(_, is_allowed)| *is_allowed), Denial::Command)
+    }
+
+    /// Checks the use of one key.
+    pub fn check_key(&self, key: &[u8], wanted: KeyUse) -> Result<(), Denial> {
+        require(self.keys_for(wanted).any(|Names(_, pattern)| pattern.matches(key)), Denial::Key)
+    }
+
+    /// Checks the use of whatever keys there are.
+    pub fn check_all_keys(&self, wanted: KeyUse) -> Result<(), Denial> {
+        require(self.keys_for(wanted).any(|Names(text, _)| text == "*"), Denial::Key)
+    }
+
+    fn keys_for(&self, wanted: KeyUse) -> impl Iterator<Item = &Names> {
+        self.keys.iter().filter(move |(_, given)| *given >= wanted).map(|(names, _)| names)
+    }
+
+    /// Checks publishing on a channel, or subscribing to it.
+    pub fn check_channel(&self, name: &[u8]) -> Result<(), Denial> {
+        require(
+            self.channels.iter().any(|Names(_, pattern)| pattern.matches(name)),
+            Denial::Channel,
+        )
+    }
+
+    /// Checks subscribing to a pattern. As in Redis, it must be written exactly as in a rule.
+    pub fn check_channel_pattern(&self, pattern: &[u8]) -> Result<(), Denial> {
+        let covers = |Names(text, _): &Names| text == "*" || text.as_bytes() == pattern;
+        require(self.channels.iter().any(covers), Denial::Channel)
+    }
+
+    /// Checks the use of all these databases.
+    pub fn check_databases(&self, wanted: Databases) -> Result<(), Denial> {
+        require(wanted.to_bits() & self.databases.others().to_bits() == 0, Denial::Database)
+    }
+}
+
+/// Rules that give these rights to a new user, each behind a space.
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (Names(text, _), given) in &self.keys {
+            write!(f, " {}~{text}", if *given == KeyUse::Read { "%R" } else { "" })?;
+        }
+        self.channels.iter().try_for_each(|Names(text, _)| write!(f, " &{text}"))?;
+        if self.databases != Databases::ALL {
+            let allowed = Database::all().filter(|database| self.databases.contains(*database));
+            let numbers: Vec<_> = allowed.map(|database| database.number().to_string()).collect();
+            write!(f, " db={}", numbers.join(","))?;
+        }
+        self.commands.iter().try_for_each(|(commands, is_allowed)| {
+            let sign = if *is_allowed { '+' } else { '-' };
+            match commands {
+                Commands::All => write!(f, " {sign}@all"),
+                Commands::Category(one) => one.names().try_for_each(|it| write!(f, " {sign}@{it}")),
+                Commands::Named(name) => write!(f, " {sign}{name}"),
+            }
+        })
+    }
+}
+
+impl KeyUse {
+    /// What a command of these categories does with its keys.
+    pub fn of(categories: Categories) -> Self {
+        if categories.contain(Categories::WRITE) { Self::Write } else { Self::Read }
+    }
+}
+
+impl Denial {
+    /// What is denied, in one word.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Command => "command",
+            Self::Key => "key",
+            Self::Channel => "channel",
+            Self::Database => "database",
+        }
+    }
+}
+
+impl Commands {
+    fn named(name: &str, is_command: fn(&str) -> bool) -> Result<Self, &'static str> {
+        let name = name.to_ascii_lowercase();
+        let commands = match name.strip_prefix('@') {
+            Some("all") => Some(Self::All),
+            Some(category) => Categories::named(category.as_bytes()).map(Self::Category),
+            None => is_command(&name).then_some(Self::Named(name)),
+        };
+        commands.ok_or("Unknown command or category name in ACL")
+    }
+
+    fn include(&self, name: &str, categories: Categories) -> bool {
+        match self {
+            Self::All => true,
+            Self::Category(category) => categories.contain(*category),
+            Self::Named(own) => name.split_at_checked(own.len()).is_some_and(|(first, rest)| {
+                first.eq_ignore_ascii_case(own) && (rest.is_empty() || rest.starts_with('|'))
+            }),
+        }
+    }
+}
+
+impl Names {
+    fn new(text: &str) -> Result<Self, &'static str> {
+        let pattern = Pattern::new(text.as_bytes()).ok_or("too much stands between its stars")?;
+        Ok(Self(text.into(), pattern))
+    }
+}
+
+impl PartialEq for Names {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for Names {}
+
+fn databases(list: &str) -> Option<Databases> {
+    let add = |all: Databases, number: &str| Some(all.with(Database::new(number.parse().ok()?)?));
+    list.split(',').try_fold(Databases::NONE, add)
+}
+
+fn add_once<T: PartialEq>(all: &mut Vec<T>, one: T) {
+    if !all.contains(&one) {
+        all.push(one);
+    }
+}
+
+fn require(holds: bool, otherwise: Denial) -> Result<(), Denial> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn rights(rules: &str) -> Result<Rights, &'static str> {
+        let mut rights = Rights::NONE;
+        let mut rules = rules.split_whitespace();
+        rules.try_for_each(|rule| rights.apply(rule, |name| name != "typo")).map(|()| rights)
+    }
+
+    #[test]
+    fn the_last_rule_about_a_command_decides() {
+        for (rules, is_allowed) in [
+            ("", false),
+            ("+@all", true),
+            ("+@all -@admin", false),
+            ("+@all -@admin +Client", true),
+            ("+client -client|kill", false),
+            ("+client|kill -@all", false),
+            ("+clien +client|list +@read", false),
+        ] {
+            let outcome = rights(rules).unwrap().check_command("CLIENT|KILL", Categories::ADMIN);
+            assert_eq!(outcome.is_ok(), is_allowed, "{rules}");
+        }
+    }
+
+    #[test]
+    fn a_rule_that_would_not_do_what_it_says_is_refused() {
+        let many: String = (0..=RULES_MAX).map(|number| format!("~{number} ")).collect();
+        for rules in [
+            "-typo",
+            "-@typo",
+            "%W~a",
+            "db=16",
+            "db=",
+            "(~a)",
+            "nopass",
+            "~*a* ~*b* ~*c* &*d* &*e*",
+            &many,
+        ] {
+            assert!(rights(rules).is_err(), "{rules}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn rights_are_shown_as_rules_that_give_them(
+            rules in r"(([+-](@all|@read|get|é)|(%R~|~|&)[a*?\[\]\\é~]{0,5}|db=[0-9],1|resetkeys) ){0,9}",
+            noise in ".{0,9}",
+        ) {
+            let _ = rights(&noise);
+            let Ok(given) = rights(&rules) else { return Err(TestCaseError::reject("many stars")) };
+            prop_assert_eq!(rights(&given.to_string()), Ok(given));
+        }
+    }
+}

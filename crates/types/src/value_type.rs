@@ -1,0 +1,39 @@
+//! What kind of value a key has.
+
+/// The kind of a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(u8)]
+pub enum ValueType {
+    /// A byte string: the only kind that memcached's clients know.
+    #[default]
+    String = 0,
+    /// Strings in a row.
+    List = 1,
+    /// Different strings.
+    Set = 2,
+    /// Fields with a string each.
+    Hash = 3,
+    /// Different strings in the order of their scores.
+    SortedSet = 4,
+}
+
+impl ValueType {
+    /// All of them, in the order of their numbers.
+    pub const ALL: [Self; 5] = [Self::String, Self::List, Self::Set, Self::Hash, Self::SortedSet];
+
+    /// The one with this number.
+    pub const fn from_bits(bits: u8) -> Self {
+        Self::ALL[if (bits as usize) < Self::ALL.len() { bits as usize } else { 0 }]
+    }
+
+    /// What Redis calls it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::Hash => "hash",
+            Self::SortedSet => "zset",
+        }
+    }
+}
