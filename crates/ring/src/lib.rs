@@ -13,7 +13,12 @@
 //! tag of a key        what is between its first { and the next }, if anything is; else the key
 //! equal points        the node whose id is smaller in byte order comes first
 //! xxh3 instead        upper 32 bits of XXH3-64 with seed 0, of the same bytes
+//! slots instead       for keys: Redis' slot, CRC-16/XMODEM(tag) mod 16384, times 2^18
 //! ```
+//!
+//! With `slots` all keys of a slot have one point, so no slot is divided between nodes, and clients
+//! of Redis' cluster protocol can be told who owns each. Refused: further bits of a hash below the
+//! slot, which nothing would look at.
 //!
 //! A [`Ring`] is an immutable value with an epoch: a request keeps the ring it started with.
 //!
@@ -36,8 +41,11 @@ use ringlane_types::key::hash_tag;
 use xxhash_rust::xxh3::xxh3_64;
 
 mod lanes;
+mod slots;
 #[cfg(test)]
 mod tests;
+
+pub use slots::{SLOTS, slot_of, slot_point};
 
 /// Points of a node with weight 1.
 pub const POINTS_PER_WEIGHT: u32 = 150;
@@ -72,11 +80,20 @@ pub enum RingHash {
     Md5,
     /// XXH3, several times faster for short keys.
     Xxh3,
+    /// The slots of Redis' cluster protocol for keys, MD5 for nodes.
+    Slots,
 }
 
 impl RingHash {
     /// Their names on the command line.
-    pub const NAMES: [(&str, RingHash); 2] = [("md5", RingHash::Md5), ("xxh3", RingHash::Xxh3)];
+    pub const NAMES: [(&str, RingHash); 3] =
+        [("md5", RingHash::Md5), ("xxh3", RingHash::Xxh3), ("slots", RingHash::Slots)];
+
+    /// Its name on the command line.
+    pub fn name(self) -> &'static str {
+        let known = Self::NAMES.iter().find(|(_, hash)| *hash == self);
+        known.expect("each has a name").0
+    }
 
     /// The position of `key` on the ring, which follows from its [`hash_tag`].
     #[inline]
@@ -91,6 +108,7 @@ impl RingHash {
                 Point(u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]))
             }
             RingHash::Xxh3 => Point((xxh3_64(bytes) >> 32) as u32),
+            RingHash::Slots => slot_point(slots::slot_of_tag(bytes)),
         }
     }
 
@@ -114,8 +132,9 @@ impl RingHash {
     }
 
     /// Point `number` of the node called `id`.
-    pub fn node_point(self, id: &str, number: u32) -> Point {
-        self.hash(format!("{id}:{number}").as_bytes())
+    pub(crate) fn node_point(self, id: &str, number: u32) -> Point {
+        let hash = if self == RingHash::Slots { RingHash::Md5 } else { self };
+        hash.hash(format!("{id}:{number}").as_bytes())
     }
 }
 
@@ -128,7 +147,7 @@ pub struct NodeIndex(pub u16);
 pub struct RingNode {
     /// The node's id, 1 to [`NODE_ID_BYTES_MAX`] bytes; its points depend on it alone.
     pub id: Box<str>,
-    /// Its share relative to others, 1 to [`WEIGHT_MAX`].
+    /// Its share relative to others, at most [`WEIGHT_MAX`]. With 0 it has no points, and so no keys.
     pub weight: u32,
 }
 
@@ -152,7 +171,7 @@ impl Default for RingParameters {
 /// Why nodes and parameters do not form a valid ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RingError {
-    /// No node at all.
+    /// No node with a point.
     Empty,
     /// More than [`NODES_MAX`] nodes or [`POINTS_MAX`] points.
     TooLarge,
@@ -160,7 +179,7 @@ pub enum RingError {
     Duplicate(Box<str>),
     /// An empty id or one above [`NODE_ID_BYTES_MAX`].
     Id(Box<str>),
-    /// A weight of this node outside 1 to [`WEIGHT_MAX`].
+    /// A weight of this node above [`WEIGHT_MAX`].
     Weight(Box<str>),
     /// A replication factor outside 1 to [`REPLICAS_MAX`], or no points per unit of weight.
     Parameters,
@@ -169,7 +188,7 @@ pub enum RingError {
 impl fmt::Display for RingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RingError::Empty => write!(f, "a ring needs a node"),
+            RingError::Empty => write!(f, "a ring needs a node with points"),
             RingError::TooLarge => {
                 write!(f, "a ring has at most {NODES_MAX} nodes and {POINTS_MAX} points")
             }
@@ -177,7 +196,7 @@ impl fmt::Display for RingError {
             RingError::Id(id) => {
                 write!(f, "node id {id:?} is not of 1 to {NODE_ID_BYTES_MAX} bytes")
             }
-            RingError::Weight(id) => write!(f, "the weight of {id:?} is not 1 to {WEIGHT_MAX}"),
+            RingError::Weight(id) => write!(f, "the weight of {id:?} is above {WEIGHT_MAX}"),
             RingError::Parameters => {
                 write!(f, "a ring keeps 1 to {REPLICAS_MAX} replicas and has points")
             }
@@ -209,6 +228,8 @@ pub struct Ring {
     parameters: RingParameters,
     /// Sorted by id, so that equal sets of nodes yield equal rings.
     nodes: Box<[RingNode]>,
+    /// How many of them have points.
+    placed: usize,
     /// For each value of a point's upper bits, the first row at or after the smallest such point.
     jump_table: Box<[u32]>,
     /// Right shift that leaves a point's upper bits.
@@ -241,8 +262,14 @@ impl Ring {
         }
         // Nodes are sorted by id, so the index breaks ties as documented.
         points.sort_unstable();
+        if parameters.hash == RingHash::Slots {
+            // Whoever owns a part of a slot's range owns all of it, in comparisons and shares, too. The
+            // order of several points in a slot stays, or nodes that sort first would own more.
+            points.iter_mut().for_each(|(point, _)| *point = slots::end_of_slot(Point(*point)).0);
+        }
 
-        let list_len = nodes.len().min(parameters.replicas as usize);
+        let placed = nodes.iter().filter(|node| node.weight > 0).count();
+        let list_len = placed.min(parameters.replicas as usize);
         let stride = 1 + list_len.div_ceil(2);
         let mut rows = Vec::with_capacity((points.len() + 1) * stride);
         for start in 0..points.len() {
@@ -266,6 +293,7 @@ impl Ring {
             epoch,
             parameters,
             nodes: nodes.into_boxed_slice(),
+            placed,
             jump_table,
             shift,
             rows: rows.into_boxed_slice(),
@@ -319,9 +347,10 @@ impl Ring {
         Replicas { len: self.list_len, nodes }
     }
 
-    /// All nodes in ring order from `point` on: the preference list, then its stand-ins.
+    /// All nodes with points, in ring order from `point` on: the preference list, then its
+    /// stand-ins.
     pub fn walk(&self, point: Point) -> Walk<'_> {
-        Walk { ring: self, row: self.row(point), left: self.nodes.len(), seen: [0; NODES_MAX / 64] }
+        Walk { ring: self, row: self.row(point), left: self.placed, seen: [0; NODES_MAX / 64] }
     }
 
     /// Each node's share of the ring as owner, in units of 2^-32. The shares add up to 2^32.
@@ -404,14 +433,14 @@ fn check(parameters: &RingParameters, sorted: &[RingNode]) -> Result<(), RingErr
     {
         return Err(RingError::Parameters);
     }
-    if sorted.is_empty() {
+    if sorted.iter().all(|node| node.weight == 0) {
         return Err(RingError::Empty);
     }
     for node in sorted {
         if node.id.is_empty() || node.id.len() > NODE_ID_BYTES_MAX {
             return Err(RingError::Id(node.id.clone()));
         }
-        if !(1..=WEIGHT_MAX).contains(&node.weight) {
+        if node.weight > WEIGHT_MAX {
             return Err(RingError::Weight(node.id.clone()));
         }
     }

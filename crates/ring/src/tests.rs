@@ -136,13 +136,28 @@ fn a_join_moves_its_own_share_and_nothing_between_old_nodes() {
 }
 
 #[test]
+fn slots_are_owned_whole_and_by_fair_shares() {
+    for (count, below) in [(3, 1.1), (10, 1.2), (100, 1.6)] {
+        let parameters = RingParameters { hash: RingHash::Slots, ..Default::default() };
+        let ring = Ring::new(1, parameters, equal_nodes(|n| format!("node-{n}"), count)).unwrap();
+        let mut owned = vec![0; count];
+        (0..SLOTS).for_each(|slot| owned[ring.owner(slot_point(slot)).0 as usize] += 1);
+        let shares: Vec<u64> = ring.shares().iter().map(|share| share >> 18).collect();
+        assert_eq!(owned, shares, "a share of the circle is one of the slots");
+        assert!(busiest(&ring) < below, "{count} nodes: {}", busiest(&ring));
+        let key = b"{user:7}:cart";
+        assert_eq!(ring.point_of(key), slot_point(slot_of(b"user:7")));
+    }
+}
+
+#[test]
 fn a_bad_set_of_nodes_is_refused_by_name() {
     let node = |id: &str, weight| RingNode { id: id.into(), weight };
     let error = |nodes: Vec<RingNode>| Ring::new(1, RingParameters::default(), nodes).unwrap_err();
     assert_eq!(error(vec![]), RingError::Empty);
     assert_eq!(error(vec![node("a", 1), node("a", 2)]), RingError::Duplicate("a".into()));
     assert_eq!(error(vec![node("", 1)]), RingError::Id("".into()));
-    assert_eq!(error(vec![node("a", 0)]), RingError::Weight("a".into()));
+    assert_eq!(error(vec![node("a", 0), node("b", 0)]), RingError::Empty);
     assert_eq!(error(vec![node("a", WEIGHT_MAX + 1)]), RingError::Weight("a".into()));
     let many = (0..=NODES_MAX).map(|n| node(&format!("n{n}"), 1)).collect();
     assert_eq!(error(many), RingError::TooLarge);
@@ -156,17 +171,18 @@ proptest! {
     /// Tables and shortcuts change nothing: every lookup equals the rule applied point by point.
     #[test]
     fn lookup_equals_the_rule(
-        weights in proptest::collection::vec(1u32..4, 1..12),
+        first in 1u32..4,
+        weights in proptest::collection::vec(0u32..4, 0..12),
         points_per_weight in 1u32..40,
         replicas in 1u8..=8,
         places in proptest::collection::vec(any::<u32>(), 50),
-        xxh3 in any::<bool>(),
+        hash in 0..RingHash::NAMES.len(),
     ) {
-        let hash = if xxh3 { RingHash::Xxh3 } else { RingHash::Md5 };
-        let nodes: Vec<RingNode> = weights
-            .iter()
+        let (_, hash) = RingHash::NAMES[hash];
+        let nodes: Vec<RingNode> = std::iter::once(first)
+            .chain(weights)
             .enumerate()
-            .map(|(n, &weight)| RingNode { id: format!("node-{n}").into(), weight })
+            .map(|(n, weight)| RingNode { id: format!("node-{n}").into(), weight })
             .collect();
         let mut points: Vec<(Point, &str)> = nodes
             .iter()
@@ -181,7 +197,9 @@ proptest! {
             [p.0.wrapping_sub(1), p.0, p.0.wrapping_add(1)]
         });
         for point in places.into_iter().chain(edges).map(Point) {
-            let (behind, ahead): (Vec<_>, Vec<_>) = points.iter().partition(|p| p.0 < point);
+            // All places of a slot are as its first one.
+            let placed = if hash == RingHash::Slots { Point(point.0 >> 18 << 18) } else { point };
+            let (behind, ahead): (Vec<_>, Vec<_>) = points.iter().partition(|p| p.0 < placed);
             let mut expected: Vec<&str> = Vec::new();
             for &(_, id) in ahead.into_iter().chain(behind) {
                 if !expected.contains(&id) {
