@@ -61,29 +61,28 @@ pub(super) fn set_bit(
     Ok(overwritten(item, context, (at, &[byte]), new))
 }
 
-/// Combines the bits of values, the shorter ones filled up with zeros. As long as the longest one.
-pub fn combine_bits(operation: BitOperation, values: &[Vec<u8>]) -> Vec<u8> {
-    let Some((first, others)) = values.split_first() else { return Vec::new() };
-    let longest = values.iter().map(Vec::len).max().unwrap_or(0);
-    let mut combined = first.clone();
-    combined.resize(longest, 0);
-    for value in others {
-        let (both, beyond) = combined.split_at_mut(value.len());
-        let pairs = both.iter_mut().zip(value);
-        match operation {
-            BitOperation::And => {
-                pairs.for_each(|(to, from)| *to &= from);
-                beyond.fill(0);
-            }
-            BitOperation::Or => pairs.for_each(|(to, from)| *to |= from),
-            BitOperation::Xor => pairs.for_each(|(to, from)| *to ^= from),
-            BitOperation::Not => unreachable!("of one value"),
+/// Combines the bits of a value with those that others have left in `combined`, or begins with it. What is
+/// shorter is filled up with zeros.
+pub fn combine_bits(operation: BitOperation, combined: &mut Option<Vec<u8>>, value: &[u8]) {
+    let Some(combined) = combined else {
+        let first = match operation {
+            BitOperation::Not => value.iter().map(|byte| !byte).collect(),
+            _ => value.to_vec(),
+        };
+        return *combined = Some(first);
+    };
+    combined.resize(combined.len().max(value.len()), 0);
+    let (both, beyond) = combined.split_at_mut(value.len());
+    let pairs = both.iter_mut().zip(value);
+    match operation {
+        BitOperation::And => {
+            pairs.for_each(|(to, from)| *to &= from);
+            beyond.fill(0);
         }
+        BitOperation::Or => pairs.for_each(|(to, from)| *to |= from),
+        BitOperation::Xor => pairs.for_each(|(to, from)| *to ^= from),
+        BitOperation::Not => unreachable!("of one value"),
     }
-    if operation == BitOperation::Not {
-        combined.iter_mut().for_each(|byte| *byte = !*byte);
-    }
-    combined
 }
 
 /// The positions from one to another of something of a given length.
@@ -156,8 +155,10 @@ fn ones(value: &Value<'_>, bits: std::ops::Range<usize>) -> i64 {
     let (first, last) = (bits.start / 8, bits.end.div_ceil(8) - 1);
     let all = slice(value, first, last + 1).map(|part| {
         let (words, rest) = part.as_chunks::<8>();
-        let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-        words.chain(rest.iter().map(|byte| byte.count_ones())).map(i64::from).sum::<i64>()
+        // Two sums of one kind of numbers each: the compiler counts several words at a time.
+        let words: u64 =
+            words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
+        words as i64 + rest.iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>()
     });
     let unselected = [8 * first..bits.start, bits.end..8 * (last + 1)];
     let unselected = unselected.into_iter().flat_map(|bits| masked(value, bits));

@@ -3,19 +3,38 @@
 //! Redis adds long doubles and writes 17 digits after the point. Here both numbers are whole multiples of
 //! 10^-17 where that is possible, which makes the sum exact; others are added as doubles.
 
+use std::cmp::Ordering;
+
 /// Digits after the point.
 const PLACES: i32 = 17;
 /// Numbers below this, in multiples of 10^-17, are added exactly.
 const EXACT_MAX: i128 = 10i128.pow(37);
 
 /// The sum of two numbers, as text. `None` if one is no number, and within that if the sum is infinite.
-pub(super) fn sum(one: &[u8], other: &[u8]) -> Option<Option<String>> {
+pub fn sum(one: &[u8], other: &[u8]) -> Option<Option<String>> {
     let (one, other) = (std::str::from_utf8(one).ok()?, std::str::from_utf8(other).ok()?);
     if let (Some(one), Some(other)) = (exact(one), exact(other)) {
         return Some(Some(written(one + other)));
     }
     let sum = float(one)? + float(other)?;
     Some(sum.is_finite().then(|| sum.to_string()))
+}
+
+/// Which of two numbers is greater. `None` if one is no number.
+pub(super) fn compare(one: &[u8], other: &[u8]) -> Option<Ordering> {
+    let (one, other) = (std::str::from_utf8(one).ok()?, std::str::from_utf8(other).ok()?);
+    match (exact(one), exact(other)) {
+        (Some(one), Some(other)) => Some(one.cmp(&other)),
+        _ => float(one)?.partial_cmp(&float(other)?),
+    }
+}
+
+/// A number with the other sign.
+pub(super) fn negative(text: &[u8]) -> Vec<u8> {
+    match text {
+        [b'-', digits @ ..] => digits.to_vec(),
+        [b'+', digits @ ..] | digits => [b"-", digits].concat(),
+    }
 }
 
 fn float(text: &str) -> Option<f64> {

@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use ringlane_types::ValueType;
 use ringlane_types::call::{Call, Function, integer};
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
@@ -20,13 +21,20 @@ mod bitfield;
 mod bits;
 mod decimal;
 mod expiry;
+mod incr_ex;
 mod strings;
+mod subsequence;
 
 pub use bits::combine_bits;
+pub use decimal::sum as sum_of_decimals;
+pub use strings::range_answer_bytes;
+pub use subsequence::{COMMON_STEPS_MAX, COMMON_TOO_LONG, common_steps, common_subsequence};
 
 /// The item that a function works on.
 #[derive(Clone, Copy, Debug)]
 pub struct Item<'s> {
+    /// The kind of its value.
+    pub value_type: ValueType,
     /// Its value.
     pub value: Value<'s>,
     /// Client flags.
@@ -44,7 +52,7 @@ pub enum Change {
     Remove,
     /// It gets this deadline.
     Expire(Deadline),
-    /// [`Scratch::value`] is its value from now on; it is created if there is none.
+    /// [`new_value`] is its value from now on; it is created if there is none.
     Replace {
         /// Client flags.
         flags: u32,
@@ -65,6 +73,14 @@ pub struct Scratch {
     pub answer: Vec<u8>,
     /// The new value, or a part of it.
     pub value: Vec<u8>,
+}
+
+/// The value that [`Change::Replace`] brings. SET stores a long one from where it has arrived.
+pub fn new_value<'v>(call: &Call<'v>, scratch: &'v Scratch) -> &'v [u8] {
+    match call.function {
+        Function::Set => { call.arguments }.next().unwrap_or_default(),
+        _ => &scratch.value,
+    }
 }
 
 /// What a function may use besides the item.
@@ -110,13 +126,14 @@ pub fn run(
     let mut arguments = call.arguments;
     let outcome = match call.function {
         Function::GetDel => unreachable!("the item itself is the answer"),
-        Function::Set => strings::set(&mut arguments, item, context, value, &mut answer),
+        Function::Set => strings::set(&mut arguments, item, context, &mut answer),
         Function::GetRange => strings::get_range(&mut arguments, item, &mut answer),
         Function::SetRange => strings::set_range(&mut arguments, item, context, value, &mut answer),
         Function::IncrBy => strings::incr_by(&mut arguments, item, context, value, &mut answer),
         Function::IncrByFloat => {
             strings::incr_by_float(&mut arguments, item, context, value, &mut answer)
         }
+        Function::IncrEx => incr_ex::incr_ex(&mut arguments, item, context, value, &mut answer),
         Function::DelIfEq => strings::del_if_eq(&mut arguments, item, &mut answer),
         Function::Expire => expiry::expire(&mut arguments, item, context, &mut answer),
         Function::Persist => expiry::persist(item, &mut answer),
@@ -130,6 +147,9 @@ pub fn run(
         Function::BitFieldRead => bitfield::bit_field(&arguments, item, None, value, &mut answer),
         Function::Object => strings::object(&mut arguments, item, &mut answer),
         Function::Digest => strings::digest(item, &mut answer),
+        Function::StrLen => strings::length(item, &mut answer),
+        Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),
+        collection => unreachable!("{collection:?} works on no string"),
     };
     outcome.unwrap_or_else(|refusal| {
         scratch.answer.clear();

@@ -1,41 +1,46 @@
 //! Functions on strings and numbers.
 
 use super::{
-    CallContext, Change, Item, NOT_AN_INTEGER, Outcome, SYNTAX, TOO_LONG, decimal, integer,
-    next_integer, slice,
+    CallContext, Change, Item, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX, TOO_LONG, decimal,
+    integer, next_integer, slice,
 };
+use ringlane_types::ValueType;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
 use xxhash_rust::xxh3::Xxh3Default;
 
+pub(super) const NO_FLOAT: Refusal = "ERR value is not a valid float";
+
 /// `VALUE [NX|XX] [GET] [KEEPTTL | PXAT MILLIS] [IFEQ VALUE]`: stores a value under conditions.
 pub(super) fn set(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
     context: &CallContext,
-    new: &mut Vec<u8>,
     answer: &mut DataWriter<'_>,
 ) -> Outcome {
     let value = arguments.next().ok_or(SYNTAX)?;
     let (mut allowed, mut returns_old) = (true, false);
     let mut deadline = context.default_deadline();
     while let Some(option) = arguments.next() {
-        match option {
-            b"NX" => allowed &= item.is_none(),
-            b"XX" => allowed &= item.is_some(),
-            b"IFEQ" => {
-                let wanted = arguments.next().ok_or(SYNTAX)?;
-                allowed &= item.is_some_and(|item| equals(&item.value, wanted));
-            }
-            b"GET" => returns_old = true,
-            b"KEEPTTL" => deadline = item.map_or(deadline, |item| item.deadline),
-            b"PXAT" => {
-                let millis = next_integer(arguments)?;
-                deadline = Deadline::from_millis(u64::try_from(millis).map_err(|_| SYNTAX)?);
-            }
-            _ => return Err(SYNTAX),
+        let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
+        if is(b"NX") {
+            allowed &= item.is_none();
+        } else if is(b"XX") {
+            allowed &= item.is_some();
+        } else if is(b"IFEQ") {
+            let wanted = arguments.next().ok_or(SYNTAX)?;
+            allowed &= item.is_some_and(|item| equals(&item.value, wanted));
+        } else if is(b"GET") {
+            returns_old = true;
+        } else if is(b"KEEPTTL") {
+            deadline = item.map_or(deadline, |item| item.deadline);
+        } else if is(b"PXAT") {
+            let millis = next_integer(arguments)?;
+            deadline = Deadline::from_millis(u64::try_from(millis).map_err(|_| SYNTAX)?);
+        } else {
+            return Err(SYNTAX);
         }
     }
     if value.len() > context.value_bytes_max {
@@ -50,7 +55,6 @@ pub(super) fn set(
     if !allowed {
         return Ok(Change::Nothing);
     }
-    new.extend_from_slice(value);
     Ok(Change::Replace { flags: 0, deadline })
 }
 
@@ -87,6 +91,15 @@ pub(super) fn get_range(
     let range = range(start, end, value.len());
     answer.bytes_of(range.len(), slice(&value, range.start, range.end));
     Ok(Change::Nothing)
+}
+
+/// Most bytes of the answer to GETRANGE with these arguments, for a value of this length.
+pub fn range_answer_bytes(mut arguments: Arguments<'_>, length: usize) -> usize {
+    /// Its length, and its end.
+    const AROUND_BYTES: usize = 16;
+    let bounds = (next_integer(&mut arguments), next_integer(&mut arguments));
+    let (Ok(start), Ok(end)) = bounds else { return 0 };
+    AROUND_BYTES + range(start, end, length).len()
 }
 
 /// The positions from `start` to `end`, which may be negative, of something of this length. None if `end`
@@ -160,7 +173,7 @@ fn kept(item: Option<&Item<'_>>, context: &CallContext) -> Change {
 }
 
 /// The text of a short value. Longer ones are no numbers.
-fn text<'s>(item: &Item<'s>) -> Option<&'s [u8]> {
+pub(super) fn text<'s>(item: &Item<'s>) -> Option<&'s [u8]> {
     match item.value {
         Value::Whole(text) if text.len() <= 64 => Some(text),
         _ => None,
@@ -197,7 +210,6 @@ pub(super) fn incr_by_float(
     new: &mut Vec<u8>,
     answer: &mut DataWriter<'_>,
 ) -> Outcome {
-    const NO_FLOAT: &str = "ERR value is not a valid float";
     let delta = arguments.next().ok_or(SYNTAX)?;
     let number = match item {
         None => &b"0"[..],
@@ -213,7 +225,25 @@ pub(super) fn incr_by_float(
     }
 }
 
-/// `ENCODING|FREQ|REFCOUNT`: what Redis would say about how it keeps the value.
+/// The length of a value.
+pub(super) fn length(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
+    answer.integer(item.map_or(0, |item| item.value.len()) as i64);
+    Ok(Change::Nothing)
+}
+
+/// How Redis would keep a collection: as one string while it is small.
+fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
+    // What lies in blocks is no value.
+    let is_packed = !item.value.is_empty();
+    match item.value_type {
+        _ if is_packed => b"listpack",
+        ValueType::List => b"quicklist",
+        ValueType::SortedSet => b"skiplist",
+        _ => b"hashtable",
+    }
+}
+
+/// `TYPE|ENCODING|FREQ|REFCOUNT`: what Redis would say about a value and how it keeps it.
 pub(super) fn object(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
@@ -223,6 +253,9 @@ pub(super) fn object(
     const EMBEDDED_BYTES_MAX: usize = 44;
     let asked = arguments.next().ok_or(SYNTAX)?;
     match item {
+        _ if asked.eq_ignore_ascii_case(b"TYPE") => {
+            answer.word(item.map_or("none", |item| item.value_type.name()));
+        }
         None => answer.null(),
         Some(_) if asked.eq_ignore_ascii_case(b"REFCOUNT") => answer.integer(1),
         Some(_) if asked.eq_ignore_ascii_case(b"FREQ") => {
@@ -231,6 +264,9 @@ pub(super) fn object(
                         Please note that when switching between policies at runtime LRU and LFU data \
                         will take some time to adjust.",
             );
+        }
+        Some(item) if item.value_type != ValueType::String => {
+            answer.bytes(collection_encoding(item));
         }
         Some(item) => answer.bytes(match text(item).and_then(integer) {
             Some(_) => b"int",

@@ -17,13 +17,14 @@ fn ran(
     arguments.split_whitespace().for_each(|word| Arguments::push(&mut list, word.as_bytes()));
     let call = Call::new(function, Arguments(&list));
     let item = old.map(|(value, deadline)| Item {
+        value_type: ValueType::String,
         value: Value::Whole(value.as_bytes()),
         flags: 5,
         deadline,
     });
     let mut scratch = Scratch::default();
     let change = run(&call, item.as_ref(), &CONTEXT, &mut scratch);
-    let new = String::from_utf8(scratch.value.clone()).expect("text");
+    let new = String::from_utf8(new_value(&call, &scratch).to_vec()).expect("text");
     let there = old.map(|(value, deadline)| (value.to_owned(), deadline));
     let left = match change {
         Change::Nothing => there,
@@ -133,6 +134,54 @@ fn numbers_are_signed_and_never_wrap() {
 }
 
 #[test]
+fn a_number_grows_within_its_bounds() {
+    // From the page of INCREX at redis.io.
+    answers(Function::IncrEx, None, &[("", "*2 :1 :1"), ("BYINT 5 UBOUND 4", "*2 :0 :0")]);
+    answers(
+        Function::IncrEx,
+        Some("99"),
+        &[
+            ("BYINT -10", "*2 :89 :-10"),
+            ("BYINT 5 UBOUND 100", "*2 :99 :0"),
+            ("BYINT 5 UBOUND 100 SATURATE", "*2 :100 :1"),
+            ("BYINT -50 LBOUND 90 SATURATE", "*2 :90 :-9"),
+            ("BYINT 9223372036854775807", "*2 :99 :0"),
+            ("BYINT 9223372036854775807 SATURATE", "*2 :9223372036854775807 :9223372036854775708"),
+            ("LBOUND 2 UBOUND 1", "-ERR LBOUND can't be greater than UBOUND"),
+            ("BYINT 1.5", "-ERR value is not an integer or out of range"),
+            ("BYFLOAT 0.5", "*2 ,99.5 ,0.5"),
+            ("BYFLOAT 5 UBOUND 100.5", "*2 ,99 ,0"),
+            ("BYFLOAT 5 UBOUND 100.5 SATURATE", "*2 ,100.5 ,1.5"),
+            ("BYFLOAT -1e9 LBOUND -1 SATURATE", "*2 ,-1 ,-100"),
+            ("BYFLOAT 1 LBOUND 2.5 UBOUND 2", "-ERR LBOUND can't be greater than UBOUND"),
+            ("BYFLOAT x", "-ERR value is not a valid float"),
+        ],
+    );
+    let least = Some("-9223372036854775808");
+    let overflow = "-ERR increment or decrement would overflow";
+    answers(Function::IncrEx, least, &[("LBOUND 5 SATURATE", overflow)]);
+    answers(Function::IncrEx, Some("1.5"), &[("", "-ERR value is not an integer or out of range")]);
+}
+
+#[test]
+fn the_time_of_a_number_is_set_with_it() {
+    let soon = SOON.as_millis();
+    let later = format!("PXAT {}", soon + 1);
+    let left = |arguments: &str, old| ran(Function::IncrEx, arguments, old).1;
+    let number = |number: &str, deadline| Some((number.to_owned(), deadline));
+    let at = Deadline::from_millis(soon + 1);
+    assert_eq!(left(&later, None), number("1", at));
+    assert_eq!(left(&later, Some(("7", SOON))), number("8", at));
+    assert_eq!(left(&format!("{later} ENX"), Some(("7", SOON))), number("8", SOON));
+    assert_eq!(left(&format!("{later} ENX"), Some(("7", NEVER))), number("8", at));
+    assert_eq!(left("PERSIST", Some(("7", SOON))), number("8", NEVER));
+    assert_eq!(left("", Some(("7", SOON))), number("8", SOON));
+    let refused = left(&format!("{later} UBOUND 7"), Some(("7", SOON)));
+    assert_eq!(refused, number("7", SOON), "nothing changes");
+    assert_eq!(left(&format!("{later} UBOUND 0"), None), None, "nothing is created");
+}
+
+#[test]
 fn deadlines_change_on_conditions_and_a_past_one_removes() {
     let later = Deadline::from_millis(SOON.as_millis() + 5000);
     let millis =
@@ -227,7 +276,7 @@ fn bits_are_counted_and_found_as_redis_does() {
 #[test]
 fn the_first_zero_of_a_value_full_of_ones_is_behind_it_unless_an_end_is_given() {
     let value = Value::Whole(&[0xff; 3]);
-    let item = Item { value, flags: 0, deadline: NEVER };
+    let item = Item { value_type: ValueType::String, value, flags: 0, deadline: NEVER };
     for (arguments, expected) in [("0", ":24\r\n"), ("0 0 -1", ":-1\r\n"), ("0 5", ":-1\r\n")] {
         let mut list = Vec::new();
         arguments.split(' ').for_each(|word| Arguments::push(&mut list, word.as_bytes()));
@@ -254,7 +303,12 @@ fn a_value_in_pieces_is_one_value() {
 #[test]
 fn what_is_created_without_a_ttl_gets_the_default_one_and_what_is_there_keeps_its_own() {
     let context = CallContext { default_ttl: Some(Duration::from_secs(1)), ..CONTEXT };
-    let there = Item { value: Value::Whole(b"1"), flags: 5, deadline: NEVER };
+    let there = Item {
+        value_type: ValueType::String,
+        value: Value::Whole(b"1"),
+        flags: 5,
+        deadline: NEVER,
+    };
     for (function, arguments) in [
         (Function::IncrBy, &["1"][..]),
         (Function::IncrByFloat, &["1"]),
@@ -313,7 +367,11 @@ fn fields_of_any_width_are_read_and_written_as_redis_does() {
 #[test]
 fn bits_are_combined_as_if_all_values_were_as_long_as_the_longest() {
     let values = [b"\x0f\xff".to_vec(), b"\x3c".to_vec(), Vec::new()];
-    let combined = |operation, count| combine_bits(operation, &values[..count]);
+    let combined = |operation, count| {
+        let mut combined = None;
+        values[..count].iter().for_each(|value| combine_bits(operation, &mut combined, value));
+        combined.unwrap_or_default()
+    };
     assert_eq!(combined(BitOperation::And, 1), b"\x0f\xff");
     assert_eq!(combined(BitOperation::And, 2), b"\x0c\x00");
     assert_eq!(combined(BitOperation::And, 3), b"\x00\x00");
