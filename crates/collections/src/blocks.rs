@@ -1,0 +1,201 @@
+//! The blocks of a large collection, in order: found by how many elements are before them, or by what they
+//! begin with.
+//!
+//! They stand in groups of a few hundred. A group knows how many elements it has, so that an element is found
+//! by its number among ten million after looking at a few hundred groups and blocks, and a new block moves a
+//! few hundred others at most. Refused: a tree in the blocks themselves, whose upper levels would be read and
+//! moved like the rest; here they take two hundredths of the memory and stay in the cache.
+
+use crate::memory::BlockId;
+
+/// Blocks of a group before it is divided.
+const GROUP_MAX: usize = 512;
+
+/// A block with some elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Block {
+    pub(crate) id: BlockId,
+    /// Its elements.
+    pub(crate) count: u32,
+    /// Their bytes.
+    pub(crate) bytes: u32,
+    /// What places it among the others, if elements have an order of their own.
+    pub(crate) order: u64,
+}
+
+/// Where a block stands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    group: usize,
+    at: usize,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    blocks: Vec<Block>,
+    count: usize,
+}
+
+/// Blocks in order.
+#[derive(Debug, Default)]
+pub(crate) struct Blocks {
+    groups: Vec<Group>,
+    count: usize,
+    bytes: usize,
+}
+
+impl Blocks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
+    /// Number of elements.
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Bytes of all elements.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn get(&self, place: Place) -> &Block {
+        &self.groups[place.group].blocks[place.at]
+    }
+
+    pub(crate) fn last(&self) -> Place {
+        let group = self.groups.len() - 1;
+        Place { group, at: self.groups[group].blocks.len() - 1 }
+    }
+
+    pub(crate) fn next(&self, Place { group, at }: Place) -> Option<Place> {
+        if at + 1 < self.groups[group].blocks.len() {
+            return Some(Place { group, at: at + 1 });
+        }
+        (group + 1 < self.groups.len()).then_some(Place { group: group + 1, at: 0 })
+    }
+
+    pub(crate) fn previous(&self, Place { group, at }: Place) -> Option<Place> {
+        match (group, at) {
+            (0, 0) => None,
+            (_, 0) => Some(Place { group: group - 1, at: self.groups[group - 1].blocks.len() - 1 }),
+            _ => Some(Place { group, at: at - 1 }),
+        }
+    }
+
+    /// The block with element number `index`, and how many of its elements are before that. The end belongs to
+    /// the last block.
+    pub(crate) fn at_index(&self, index: usize) -> (Place, usize) {
+        let (mut group, mut left) = (0, index);
+        while left >= self.groups[group].count && group + 1 < self.groups.len() {
+            left -= self.groups[group].count;
+            group += 1;
+        }
+        let blocks = &self.groups[group].blocks;
+        let mut at = 0;
+        while left >= blocks[at].count as usize && at + 1 < blocks.len() {
+            left -= blocks[at].count as usize;
+            at += 1;
+        }
+        (Place { group, at }, left)
+    }
+
+    /// Elements before a block.
+    pub(crate) fn index_of(&self, place: Place) -> usize {
+        let groups = self.groups[..place.group].iter().map(|group| group.count).sum::<usize>();
+        let blocks = &self.groups[place.group].blocks[..place.at];
+        groups + blocks.iter().map(|block| block.count as usize).sum::<usize>()
+    }
+
+    /// The last of the blocks for which `holds`, which it does up to some block; the first one if it does for
+    /// none.
+    pub(crate) fn last_where(&self, mut holds: impl FnMut(&Block) -> bool) -> Place {
+        let groups = self.groups.partition_point(|group| holds(&group.blocks[0]));
+        let group = groups.saturating_sub(1);
+        let blocks = self.groups[group].blocks.partition_point(holds);
+        Place { group, at: blocks.saturating_sub(1) }
+    }
+
+    /// Changes what a block holds.
+    pub(crate) fn update(&mut self, place: Place, change: impl FnOnce(&mut Block)) {
+        let Group { blocks, count } = &mut self.groups[place.group];
+        let block = &mut blocks[place.at];
+        let (elements, bytes) = (block.count as usize, block.bytes as usize);
+        change(block);
+        *count = *count + block.count as usize - elements;
+        self.count = self.count + block.count as usize - elements;
+        self.bytes = self.bytes + block.bytes as usize - bytes;
+    }
+
+    /// Adds the first block.
+    pub(crate) fn begin(&mut self, block: Block) {
+        assert!(self.is_empty(), "it has none");
+        self.groups.push(Group { blocks: vec![block], count: block.count as usize });
+        (self.count, self.bytes) = (block.count as usize, block.bytes as usize);
+    }
+
+    /// Adds a block behind all others.
+    pub(crate) fn push(&mut self, block: Block) {
+        if self.is_empty() {
+            self.begin(block);
+        } else {
+            self.insert(self.last(), false, block);
+        }
+    }
+
+    /// Adds a block behind the one at `place`, or before it. Returns where it stands.
+    pub(crate) fn insert(&mut self, place: Place, before: bool, block: Block) -> Place {
+        let mut place = Place { at: place.at + usize::from(!before), ..place };
+        let Group { blocks, count } = &mut self.groups[place.group];
+        blocks.insert(place.at, block);
+        *count += block.count as usize;
+        self.count += block.count as usize;
+        self.bytes += block.bytes as usize;
+        if blocks.len() > GROUP_MAX {
+            let half = blocks.len() / 2;
+            let rest = blocks.split_off(half);
+            let moved = rest.iter().map(|block| block.count as usize).sum();
+            *count -= moved;
+            self.groups.insert(place.group + 1, Group { blocks: rest, count: moved });
+            if place.at >= half {
+                place = Place { group: place.group + 1, at: place.at - half };
+            }
+        }
+        place
+    }
+
+    /// Removes a block, whose memory is the caller's again.
+    pub(crate) fn remove(&mut self, place: Place) -> Block {
+        let group = &mut self.groups[place.group];
+        let block = group.blocks.remove(place.at);
+        group.count -= block.count as usize;
+        self.count -= block.count as usize;
+        self.bytes -= block.bytes as usize;
+        if group.blocks.is_empty() {
+            self.groups.remove(place.group);
+        }
+        block
+    }
+
+    /// Takes a block away, any one.
+    pub(crate) fn pop(&mut self) -> Option<Block> {
+        let place = (!self.is_empty()).then(|| self.last())?;
+        Some(self.remove(place))
+    }
+
+    /// Notes that the memory of a block has moved. False if it has no such block.
+    pub(crate) fn relocate(&mut self, from: BlockId, to: BlockId) -> bool {
+        let blocks = self.groups.iter_mut().flat_map(|group| &mut group.blocks);
+        let found = blocks.into_iter().find(|block| block.id == from);
+        found.map(|block| block.id = to).is_some()
+    }
+
+    /// Number of blocks.
+    pub(crate) fn len(&self) -> usize {
+        self.groups.iter().map(|group| group.blocks.len()).sum()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Block> {
+        self.groups.iter().flat_map(|group| &group.blocks)
+    }
+}

@@ -1,0 +1,158 @@
+//! How elements lie in memory: one after another, each string behind its length.
+
+use std::cmp::Ordering;
+
+/// What an element is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// A string with its length once more behind it, where it was put: lists are read from both ends.
+    Listed,
+    /// A string, among those with a similar hash.
+    Member,
+    /// A string and another one, among those whose first strings have a similar hash.
+    Field,
+    /// A score and a string, ordered by both.
+    Ranked,
+    /// A string and its score, among those with a similar hash.
+    Scored,
+}
+
+/// The first byte of a string of any length up to 64 KiB.
+const LONG: u8 = 0xfe;
+/// The first byte of a longer one.
+const LONGEST: u8 = 0xff;
+/// Bytes of a score.
+pub(crate) const SCORE_BYTES: usize = 8;
+
+impl Layout {
+    /// Whether elements are found by the hash of their first string.
+    pub(crate) fn is_hashed(self) -> bool {
+        matches!(self, Self::Member | Self::Field | Self::Scored)
+    }
+
+    /// Length of the element with which `bytes` begin.
+    #[inline]
+    pub(crate) fn element_bytes(self, bytes: &[u8]) -> usize {
+        match self {
+            Self::Listed => {
+                let end = string(bytes).1;
+                end + if end < LONG as usize { 1 } else { 5 }
+            }
+            Self::Member => string(bytes).1,
+            Self::Field => {
+                let end = string(bytes).1;
+                end + string(&bytes[end..]).1
+            }
+            Self::Ranked => SCORE_BYTES + string(&bytes[SCORE_BYTES..]).1,
+            Self::Scored => string(bytes).1 + SCORE_BYTES,
+        }
+    }
+
+    /// What places a block that begins with `bytes`, unless that is a hash.
+    pub(crate) fn order(self, bytes: &[u8]) -> u64 {
+        if self == Self::Ranked { score_order(score(bytes)) } else { 0 }
+    }
+}
+
+/// Where the string with which `bytes` begin starts and ends.
+#[inline]
+pub(crate) fn string(bytes: &[u8]) -> (usize, usize) {
+    let long = |digits: &[u8]| digits.iter().rev().fold(0, |sum, byte| sum << 8 | *byte as usize);
+    match bytes[0] {
+        LONG => (3, 3 + long(&bytes[1..3])),
+        LONGEST => (5, 5 + long(&bytes[1..5])),
+        length => (1, 1 + length as usize),
+    }
+}
+
+/// The string with which `bytes` begin.
+#[inline]
+pub(crate) fn text(bytes: &[u8]) -> &[u8] {
+    let (start, end) = string(bytes);
+    &bytes[start..end]
+}
+
+/// Adds the element of a list.
+pub(crate) fn push_listed(to: &mut Vec<u8>, string: &[u8]) {
+    let start = to.len();
+    push_string(to, string);
+    let length = to.len() - start;
+    if length >= LONG as usize {
+        to.extend_from_slice(&(length as u32).to_le_bytes());
+    }
+    to.push(length.min(LONG as usize) as u8);
+}
+
+/// Where the element of a list begins that ends at `end`.
+#[inline]
+pub(crate) fn listed_before(bytes: &[u8], end: usize) -> usize {
+    match bytes[end - 1] {
+        LONG => {
+            let length = bytes[end - 5..end - 1].try_into().expect("four bytes");
+            end - 5 - u32::from_le_bytes(length) as usize
+        }
+        length => end - 1 - length as usize,
+    }
+}
+
+/// Adds a string.
+pub(crate) fn push_string(to: &mut Vec<u8>, string: &[u8]) {
+    match string.len() {
+        length if length < LONG as usize => to.push(length as u8),
+        length if length <= u16::MAX as usize => {
+            to.push(LONG);
+            to.extend_from_slice(&(length as u16).to_le_bytes());
+        }
+        length => {
+            to.push(LONGEST);
+            to.extend_from_slice(&(length as u32).to_le_bytes());
+        }
+    }
+    to.extend_from_slice(string);
+}
+
+/// The score with which `bytes` begin.
+#[inline]
+pub(crate) fn score(bytes: &[u8]) -> f64 {
+    f64::from_le_bytes(bytes[..SCORE_BYTES].try_into().expect("eight bytes"))
+}
+
+/// Numbers in the order of these scores. Both zeros are equal.
+#[inline]
+pub(crate) fn score_order(score: f64) -> u64 {
+    let bits = (score + 0.0).to_bits();
+    if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
+}
+
+/// Compares elements of a sorted set.
+#[inline]
+pub(crate) fn compare(one: (f64, &[u8]), other: (f64, &[u8])) -> Ordering {
+    score_order(one.0).cmp(&score_order(other.0)).then_with(|| one.1.cmp(other.1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_of_all_lengths_read_back() {
+        for length in [0, 1, 253, 254, 255, 65_535, 65_536, 100_000] {
+            let mut bytes = Vec::new();
+            push_string(&mut bytes, &vec![7; length]);
+            bytes.push(9);
+            assert_eq!(text(&bytes).len(), length);
+            assert_eq!(Layout::Member.element_bytes(&bytes), bytes.len() - 1);
+            let mut list = vec![9];
+            push_listed(&mut list, &vec![7; length]);
+            assert_eq!(Layout::Listed.element_bytes(&list[1..]), list.len() - 1);
+            assert_eq!(listed_before(&list, list.len()), 1);
+        }
+    }
+
+    #[test]
+    fn scores_keep_their_order() {
+        let scores = [f64::NEG_INFINITY, -1e300, -1.5, -1e-300, 0.0, 1e-300, 2.0, f64::INFINITY];
+        assert!(scores.is_sorted_by_key(|score| score_order(*score)));
+        assert_eq!(score_order(-0.0), score_order(0.0));
+    }
+}

@@ -1,0 +1,227 @@
+//! Lists, sets, hashes and sorted sets: how they lie in memory, and what commands do to them.
+//!
+//! A small collection is one byte string, a *packed* one, which its owner keeps like any value. A larger one
+//! lies in blocks that its owner provides ([`Memory`]), so that changing an element costs the same whether it
+//! has a thousand or ten million. Nothing here knows where the blocks come from, draws a number or reads a
+//! clock.
+//!
+//! Semantics and error texts are those of Redis 7.
+
+#![deny(missing_docs, unreachable_pub)]
+
+use ringlane_types::ValueType;
+use ringlane_types::call::{Call, Function};
+use ringlane_types::data::DataWriter;
+
+mod blocks;
+mod copying;
+mod hashes;
+mod layout;
+mod limits;
+mod lists;
+mod memory;
+mod options;
+mod ranges;
+mod run;
+mod sampling;
+mod scores;
+mod sequence;
+mod sets;
+mod sorted_sets;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+
+use layout::Layout;
+pub use memory::{BlockId, Memory};
+use run::Run;
+use sequence::Sequence;
+
+/// A collection, on its own or with its blocks.
+#[derive(Debug)]
+pub struct Collection {
+    value_type: ValueType,
+    /// Its elements; those of a sorted set in their order.
+    elements: Sequence,
+    /// The members of a large sorted set with their scores, to be found by name.
+    scores: Sequence,
+    /// An element on its way into it.
+    element: Vec<u8>,
+}
+
+/// What a command may use besides the collection.
+#[derive(Clone, Copy, Debug)]
+pub struct CollectionContext {
+    /// By which elements are hashed: the same as long as the process lives, and unknown to clients.
+    pub seed: u64,
+    /// A number that nobody can foresee.
+    pub random: u64,
+    /// Longest element.
+    pub element_bytes_max: usize,
+    /// Longest answer, more than the longest element. How many elements a command may handle follows from it.
+    pub answer_bytes_max: usize,
+}
+
+impl CollectionContext {
+    fn fits(&self, answer: &DataWriter<'_>) -> bool {
+        answer.0.len() <= self.answer_bytes_max
+    }
+}
+
+impl Collection {
+    /// One without elements.
+    pub fn new(value_type: ValueType) -> Self {
+        let elements = Sequence::new(layout_of(value_type));
+        Self { value_type, elements, scores: Sequence::new(Layout::Scored), element: Vec::new() }
+    }
+
+    /// Becomes the collection with this packed form; an empty string stands for none yet.
+    ///
+    /// # Panics
+    /// If this one has blocks.
+    pub fn load(&mut self, value_type: ValueType, packed: &[u8]) {
+        self.value_type = value_type;
+        let packed = if packed.is_empty() { &[0, 0] } else { packed };
+        self.elements.load(layout_of(value_type), packed);
+    }
+
+    /// Its packed form. `None` of one that has blocks.
+    pub fn packed(&mut self) -> Option<&[u8]> {
+        self.elements.packed()
+    }
+
+    /// Whether it has no blocks.
+    pub fn is_packed(&self) -> bool {
+        self.elements.is_packed()
+    }
+
+    /// The kind of collection.
+    pub fn value_type(&self) -> ValueType {
+        self.value_type
+    }
+
+    /// Number of its elements.
+    pub fn count(&self) -> usize {
+        self.elements.count()
+    }
+
+    /// Bytes of its elements.
+    pub fn bytes(&self) -> usize {
+        self.elements.bytes() + self.scores.bytes()
+    }
+
+    /// Its blocks.
+    pub fn blocks(&self) -> impl Iterator<Item = BlockId> {
+        self.elements.blocks().iter().chain(self.scores.blocks().iter()).map(|block| block.id)
+    }
+
+    /// Number of its blocks.
+    pub fn block_count(&self) -> usize {
+        self.elements.blocks().len() + self.scores.blocks().len()
+    }
+
+    /// Notes that a block has moved, which it must have.
+    pub fn relocate(&mut self, from: BlockId, to: BlockId) {
+        let is_known = self.elements.blocks_mut().relocate(from, to)
+            || self.scores.blocks_mut().relocate(from, to);
+        assert!(is_known, "a block belongs to its collection");
+    }
+
+    /// Takes a block away from a collection that is given up.
+    pub fn take_block(&mut self) -> Option<BlockId> {
+        let block = self.elements.blocks_mut().pop().or_else(|| self.scores.blocks_mut().pop());
+        block.map(|block| block.id)
+    }
+}
+
+fn layout_of(value_type: ValueType) -> Layout {
+    match value_type {
+        ValueType::List => Layout::Listed,
+        ValueType::Set => Layout::Member,
+        ValueType::Hash => Layout::Field,
+        ValueType::SortedSet => Layout::Ranked,
+        ValueType::String => unreachable!("a string is no collection"),
+    }
+}
+
+/// Runs a function on a collection, which is empty if there was none. The answer, which may be an error, is
+/// put into `answer`. Returns whether the collection has changed: without elements it is to be removed. Elements
+/// are not removed for an answer above the allowance of the call.
+pub fn run(
+    call: &Call<'_>,
+    collection: &mut Collection,
+    memory: &mut impl Memory,
+    context: &CollectionContext,
+    answer: &mut Vec<u8>,
+) -> bool {
+    answer.clear();
+    let mut run = Run::new(call, collection, memory, context, DataWriter(answer));
+    let outcome = run.perform(call.function);
+    let has_changed = run.has_changed;
+    let outcome = if has_changed || run.answer_fits() { outcome } else { Err(limits::LONG_ANSWER) };
+    run.end();
+    if let Err(refusal) = outcome {
+        answer.clear();
+        DataWriter(answer).error(refusal);
+    }
+    has_changed
+}
+
+/// What a function is for; see [`Run::perform`].
+impl<M: Memory> Run<'_, '_, M> {
+    fn perform(&mut self, function: Function) -> run::Outcome {
+        use Function::*;
+        match function {
+            LPush => self.push(true, false),
+            RPush => self.push(false, false),
+            LPushX => self.push(true, true),
+            RPushX => self.push(false, true),
+            LPop => self.pop(true),
+            RPop => self.pop(false),
+            LLen | HLen | SCard | ZCard => self.count(),
+            LIndex => self.element_at(),
+            LRange => self.list_range(),
+            LSet => self.set_element(),
+            LInsert => self.insert_beside(),
+            LRem => self.remove_equal(),
+            LTrim => self.trim(),
+            LPos => self.positions(),
+            HSet => self.set_fields(false),
+            HMSet => self.set_fields(true),
+            HSetNx => self.set_new_field(),
+            HGet => self.field(),
+            HMGet => self.fields(),
+            HGetAll => self.whole_hash(true, true),
+            HKeys => self.whole_hash(true, false),
+            HVals => self.whole_hash(false, true),
+            HExists | SIsMember => self.has_member(),
+            HStrLen => self.field_bytes(),
+            HDel | SRem => self.remove_members(),
+            HIncrBy => self.add_to_field(),
+            HIncrByFloat => self.add_decimal_to_field(),
+            HRandField => self.sample(),
+            HScan | SScan | ZScan => self.scan(),
+            SAdd => self.add_members(),
+            SMIsMember => self.have_members(),
+            SMembers => self.members(),
+            SPop => self.pop_members(),
+            SRandMember => self.sample(),
+            ZAdd => self.add_scored(),
+            ZIncrBy => self.add_to_score(),
+            ZRem => self.remove_scored(),
+            ZScore => self.score(),
+            ZMScore => self.scores(),
+            ZRank => self.rank(false),
+            ZRevRank => self.rank(true),
+            ZCount | ZLexCount => self.count_range(function == ZLexCount),
+            ZRange | ZRangeByScore | ZRangeByLex | ZRevRange | ZRevRangeByScore
+            | ZRevRangeByLex => self.ranked_range(function),
+            ZPopMin => self.pop_ranked(false),
+            ZPopMax => self.pop_ranked(true),
+            ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => self.remove_ranked(function),
+            ZRandMember => self.sample(),
+            _ => unreachable!("{function:?} works on no collection"),
+        }
+    }
+}

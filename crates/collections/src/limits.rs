@@ -1,0 +1,70 @@
+//! How much one command may do: it holds its core meanwhile, and its answer is made as a whole.
+//!
+//! All limits follow from the longest item, for which the memory of connections is accounted. A command that
+//! would exceed one is refused before it changes anything.
+
+use crate::CollectionContext;
+use crate::memory::Memory;
+use crate::run::{Outcome, Refusal, Run};
+
+pub(crate) const LONG_ANSWER: Refusal =
+    "ERR the answer is longer than --max-item-size: ask for a part, or use a SCAN command";
+const MANY_ELEMENTS: Refusal =
+    "ERR too many elements for one command: work on a part, or raise --max-item-size";
+
+/// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
+const PASSED_BYTES: usize = 32;
+const SINGLED_BYTES: usize = 512;
+
+impl CollectionContext {
+    /// Bytes that a command may go through.
+    fn budget_bytes(&self) -> usize {
+        8 * self.answer_bytes_max.max(1 << 20)
+    }
+
+    /// Refuses to look up or remove so many elements, or blocks, one by one.
+    pub(crate) fn check_count(&self, count: usize) -> Outcome {
+        if count > self.budget_bytes() / SINGLED_BYTES { Err(MANY_ELEMENTS) } else { Ok(()) }
+    }
+}
+
+/// A way through a collection that may have to be given up.
+pub(crate) struct Search {
+    bytes_left: Option<usize>,
+}
+
+impl Search {
+    pub(crate) fn new(context: &CollectionContext) -> Self {
+        Self { bytes_left: Some(context.budget_bytes()) }
+    }
+
+    /// Whether it may go on behind an element of so many bytes.
+    pub(crate) fn passes(&mut self, bytes: usize) -> bool {
+        self.bytes_left = self.bytes_left.and_then(|left| left.checked_sub(PASSED_BYTES + bytes));
+        self.bytes_left.is_some()
+    }
+
+    /// Refuses the command if it was given up.
+    pub(crate) fn end(self) -> Outcome {
+        self.bytes_left.map(drop).ok_or(MANY_ELEMENTS)
+    }
+}
+
+impl<M: Memory> Run<'_, '_, M> {
+    /// Whether the answer can still be given.
+    pub(crate) fn answer_fits(&self) -> bool {
+        self.context.fits(&self.answer)
+    }
+
+    /// Whether the elements of the answer may be removed: only if the client gets it now.
+    pub(crate) fn may_remove_answered(&self) -> bool {
+        self.answer_fits() && self.answer.0.len() <= self.allowance
+    }
+
+    /// Refuses a command that would store some elements and then find one too long.
+    pub(crate) fn check_arguments(&self) -> Outcome {
+        // Together they are usually short enough.
+        self.check(self.arguments.0)
+            .or_else(|_| { self.arguments }.try_for_each(|it| self.check(it)))
+    }
+}

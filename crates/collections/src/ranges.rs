@@ -1,0 +1,177 @@
+//! Parts of a sorted set: between ranks, between scores, or between names.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use crate::layout::{SCORE_BYTES, compare, score, score_order, text};
+use crate::memory::Memory;
+use crate::options::positions;
+use crate::run::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::scores;
+use crate::sequence::{Cursor, Sequence};
+use ringlane_types::call::{Arguments, Function, integer};
+
+/// A point in a sorted set.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Bound<'b> {
+    /// Before everything.
+    Start,
+    /// Behind everything.
+    End,
+    /// Before the members with this score, or behind them.
+    Score(f64, bool),
+    /// Before the member with this name, or behind it, where all have the same score.
+    Name(&'b [u8], bool),
+    /// Before this member.
+    Member(f64, &'b [u8]),
+}
+
+impl Bound<'_> {
+    /// The number of members before it, and where it is.
+    pub(crate) fn rank(&self, set: &Sequence, memory: &impl Memory) -> (usize, Cursor) {
+        let order = match self {
+            Bound::Start => return (0, set.start()),
+            Bound::End => return (set.count(), set.end()),
+            Bound::Score(score, _) | Bound::Member(score, _) => Some(score_order(*score)),
+            Bound::Name(..) => None,
+        };
+        let is_block_before = |block: u64| match block.cmp(&order?) {
+            Ordering::Equal => None,
+            other => Some(other == Ordering::Less),
+        };
+        set.rank(memory, is_block_before, |element| self.is_behind(element))
+    }
+
+    fn is_behind(&self, element: &[u8]) -> bool {
+        let name = || text(&element[SCORE_BYTES..]);
+        let order = match self {
+            Bound::Start => return false,
+            Bound::End => return true,
+            Bound::Score(bound, is_behind) => {
+                let order = score_order(score(element)).cmp(&score_order(*bound));
+                return order.is_lt() || (*is_behind && order.is_eq());
+            }
+            Bound::Name(bound, is_behind) => {
+                let order = name().cmp(*bound);
+                return order.is_lt() || (*is_behind && order.is_eq());
+            }
+            Bound::Member(value, member) => compare((score(element), name()), (*value, *member)),
+        };
+        order.is_lt()
+    }
+}
+
+/// By what a part is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum By {
+    Rank,
+    Score,
+    Name,
+}
+
+/// A part of a sorted set.
+#[derive(Clone, Debug)]
+pub(crate) struct Selection {
+    pub(crate) range: Range<usize>,
+    pub(crate) is_reversed: bool,
+    pub(crate) with_scores: bool,
+}
+
+/// The ranks between two points that a client names.
+pub(crate) fn between(
+    (from, to): (&[u8], &[u8]),
+    by: By,
+    set: &Sequence,
+    memory: &impl Memory,
+) -> Result<Range<usize>, Refusal> {
+    let (from, to) = match by {
+        By::Rank => {
+            let number = |text| integer(text).ok_or(NOT_AN_INTEGER);
+            return Ok(positions(number(from)?, number(to)?, set.count()));
+        }
+        By::Score => (score_bound(from, false)?, score_bound(to, true)?),
+        By::Name => (name_bound(from, false)?, name_bound(to, true)?),
+    };
+    let (from, to) = (from.rank(set, memory).0, to.rank(set, memory).0);
+    Ok(from..to.max(from))
+}
+
+/// `1.5`, or `(1.5` without the members that have that score.
+fn score_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
+    let (text, excludes) = match text {
+        [b'(', rest @ ..] => (rest, true),
+        _ => (text, false),
+    };
+    let score = scores::read(text).ok_or("ERR min or max is not a float")?;
+    Ok(Bound::Score(score, is_end != excludes))
+}
+
+/// `[name`, `(name` without that one, `-` and `+` for all.
+fn name_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
+    match text {
+        b"-" => Ok(Bound::Start),
+        b"+" => Ok(Bound::End),
+        [b'[', name @ ..] => Ok(Bound::Name(name, is_end)),
+        [b'(', name @ ..] => Ok(Bound::Name(name, !is_end)),
+        _ => Err("ERR min or max not valid string range item"),
+    }
+}
+
+impl Selection {
+    /// What `function` chooses by its arguments.
+    pub(crate) fn read(
+        function: Function,
+        mut arguments: Arguments<'_>,
+        set: &Sequence,
+        memory: &impl Memory,
+    ) -> Result<Self, Refusal> {
+        use Function::*;
+        let ends = (arguments.next().ok_or(SYNTAX)?, arguments.next().ok_or(SYNTAX)?);
+        let mut by = match function {
+            ZRangeByScore | ZRevRangeByScore => By::Score,
+            ZRangeByLex | ZRevRangeByLex => By::Name,
+            _ => By::Rank,
+        };
+        let mut is_reversed = matches!(function, ZRevRange | ZRevRangeByScore | ZRevRangeByLex);
+        let (mut with_scores, mut limit) = (false, None);
+        while let Some(option) = arguments.next() {
+            match &option.to_ascii_uppercase()[..] {
+                b"WITHSCORES" => with_scores = true,
+                b"LIMIT" => {
+                    let mut number =
+                        || arguments.next().ok_or(SYNTAX).map(integer)?.ok_or(NOT_AN_INTEGER);
+                    limit = Some((number()?, number()?));
+                }
+                b"REV" if function == ZRange => is_reversed = true,
+                b"BYSCORE" if function == ZRange => by = By::Score,
+                b"BYLEX" if function == ZRange => by = By::Name,
+                _ => return Err(SYNTAX),
+            }
+        }
+        if limit.is_some() && by == By::Rank {
+            return Err(
+                "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
+                        or BYLEX",
+            );
+        }
+        if with_scores && by == By::Name {
+            return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
+        }
+        // The ends come in the order of the answer, but for ranks, which count from its beginning.
+        let is_turned = is_reversed && by != By::Rank;
+        let ends = if is_turned { (ends.1, ends.0) } else { ends };
+        let mut range = between(ends, by, set, memory)?;
+        if is_reversed && by == By::Rank {
+            range = set.count() - range.end..set.count() - range.start;
+        }
+        if let Some((offset, count)) = limit {
+            let offset = usize::try_from(offset).unwrap_or(usize::MAX).min(range.len());
+            let count = usize::try_from(count).unwrap_or(usize::MAX).min(range.len() - offset);
+            range = match is_reversed {
+                true => range.end - offset - count..range.end - offset,
+                false => range.start + offset..range.start + offset + count,
+            };
+        }
+        Ok(Self { range, is_reversed, with_scores })
+    }
+}

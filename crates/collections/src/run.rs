@@ -1,0 +1,157 @@
+//! One command at work: its arguments, the collection, the answer.
+
+use crate::layout::{push_string, text};
+use crate::memory::{Memory, NoMemory};
+use crate::{Collection, CollectionContext};
+use ringlane_types::call::{Arguments, Call, integer};
+use ringlane_types::data::DataWriter;
+
+/// Why a command did no more: the text of its error.
+pub(crate) type Refusal = &'static str;
+pub(crate) type Outcome = Result<(), Refusal>;
+
+pub(crate) const SYNTAX: Refusal = "ERR syntax error";
+pub(crate) const NOT_AN_INTEGER: Refusal = "ERR value is not an integer or out of range";
+const TOO_LONG: Refusal = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+const NOT_POSITIVE: Refusal = "ERR value is out of range, must be positive";
+
+/// Capacity that the buffer for an element may retain.
+const ELEMENT_BYTES_KEPT: usize = 256;
+
+impl From<NoMemory> for Refusal {
+    fn from(_: NoMemory) -> Self {
+        "OOM command not allowed when used memory > 'maxmemory'."
+    }
+}
+
+/// A command at work.
+pub(crate) struct Run<'a, 'b, M> {
+    pub(crate) collection: &'a mut Collection,
+    pub(crate) memory: &'a mut M,
+    pub(crate) context: &'a CollectionContext,
+    pub(crate) arguments: Arguments<'b>,
+    pub(crate) answer: DataWriter<'a>,
+    /// Bytes of an answer for which the client has room now.
+    pub(crate) allowance: usize,
+    pub(crate) has_changed: bool,
+    /// An element on its way into the collection.
+    pub(crate) element: Vec<u8>,
+    random: u64,
+}
+
+impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
+    pub(crate) fn new(
+        call: &Call<'b>,
+        collection: &'a mut Collection,
+        memory: &'a mut M,
+        context: &'a CollectionContext,
+        answer: DataWriter<'a>,
+    ) -> Self {
+        let (element, random) = (std::mem::take(&mut collection.element), context.random);
+        let (arguments, allowance) = (call.arguments, call.allowance.0 as usize);
+        Self {
+            allowance,
+            collection,
+            memory,
+            context,
+            arguments,
+            answer,
+            has_changed: false,
+            element,
+            random,
+        }
+    }
+
+    /// Leaves the collection ready for the next command.
+    pub(crate) fn end(mut self) {
+        // Each large collection keeps this, outside the memory of its owner.
+        self.element.clear();
+        self.element.shrink_to(ELEMENT_BYTES_KEPT);
+        self.collection.element = self.element;
+    }
+
+    /// The next argument, which must be there.
+    pub(crate) fn argument(&mut self) -> Result<&'b [u8], Refusal> {
+        self.arguments.next().ok_or(SYNTAX)
+    }
+
+    /// The next argument as a whole number.
+    pub(crate) fn integer(&mut self) -> Result<i64, Refusal> {
+        self.arguments.next().and_then(integer).ok_or(NOT_AN_INTEGER)
+    }
+
+    /// How many elements are wanted, if the next argument says so.
+    pub(crate) fn wanted(&mut self) -> Result<Option<usize>, Refusal> {
+        let Some(text) = self.arguments.next() else { return Ok(None) };
+        let number = integer(text).and_then(|number| usize::try_from(number).ok());
+        number.map(Some).ok_or(NOT_POSITIVE)
+    }
+
+    /// The next argument as the name of an option, in capitals. `None` at the end.
+    pub(crate) fn option(&mut self) -> Option<Vec<u8>> {
+        self.arguments.next().map(<[u8]>::to_ascii_uppercase)
+    }
+
+    /// Refuses an element that is too long.
+    pub(crate) fn check(&self, part: &[u8]) -> Outcome {
+        if part.len() > self.context.element_bytes_max { Err(TOO_LONG) } else { Ok(()) }
+    }
+
+    /// Prepares an element of these strings.
+    pub(crate) fn prepare(&mut self, parts: &[&[u8]]) -> Outcome {
+        self.element.clear();
+        for part in parts {
+            self.check(part)?;
+            push_string(&mut self.element, part);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.collection.count() == 0
+    }
+
+    /// LLEN, HLEN, SCARD, ZCARD.
+    pub(crate) fn count(&mut self) -> Outcome {
+        self.answer.integer(self.collection.count() as i64);
+        Ok(())
+    }
+
+    /// SISMEMBER, HEXISTS.
+    pub(crate) fn has_member(&mut self) -> Outcome {
+        let name = self.argument()?;
+        let found = self.collection.elements.find(name, self.context.seed, self.memory);
+        self.answer.integer(found.is_some().into());
+        Ok(())
+    }
+
+    /// SREM, HDEL.
+    pub(crate) fn remove_members(&mut self) -> Outcome {
+        let mut removed = 0;
+        for name in self.arguments {
+            let elements = &mut self.collection.elements;
+            if let Some(found) = elements.find(name, self.context.seed, self.memory) {
+                elements.remove(&found, self.memory);
+                removed += 1;
+            }
+        }
+        self.has_changed |= removed > 0;
+        self.answer.integer(removed);
+        Ok(())
+    }
+
+    /// A number below `bound`, which is not 0.
+    pub(crate) fn random(&mut self, bound: usize) -> usize {
+        // SplitMix64: what comes next cannot be told from what was answered.
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.random;
+        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((u128::from(mixed ^ mixed >> 31) * bound as u128) >> 64) as usize
+    }
+}
+
+/// Adds the string with which an element begins to an answer.
+pub(crate) fn answer_text(answer: &mut DataWriter<'_>, element: &[u8]) {
+    answer.bytes(text(element));
+}

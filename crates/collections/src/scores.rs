@@ -1,0 +1,77 @@
+//! Scores as text.
+
+/// Whole numbers below this are written without an exponent.
+const WHOLE_MAX: f64 = (1u64 << 52) as f64;
+
+/// A score as Redis writes it: the shortest text that is read as the same number.
+pub(crate) fn written(score: f64) -> String {
+    if score.is_infinite() {
+        return if score > 0.0 { "inf" } else { "-inf" }.to_owned();
+    }
+    if score == 0.0 && score.is_sign_negative() {
+        return "-0".to_owned();
+    }
+    if score.fract() == 0.0 && score.abs() < WHOLE_MAX {
+        return itoa::Buffer::new().format(score as i64).to_owned();
+    }
+    let text = format!("{:e}", score.abs());
+    let (mantissa, exponent) = text.split_once('e').expect("it has an exponent");
+    let exponent: i32 = exponent.parse().expect("a number");
+    let digits = mantissa.replace('.', "");
+    let count = digits.len() as i32;
+    // How many places the last digit is to the left of the point.
+    let behind = exponent - count + 1;
+    let sign = if score < 0.0 { "-" } else { "" };
+    if behind >= 0 && exponent.abs() < count + 7 {
+        return format!("{sign}{digits}{}", "0".repeat(behind as usize));
+    }
+    if behind < 0 && (behind > -7 || exponent.abs() < 4) {
+        return match usize::try_from(exponent) {
+            Ok(whole) => format!("{sign}{}.{}", &digits[..whole + 1], &digits[whole + 1..]),
+            Err(_) => format!("{sign}0.{}{digits}", "0".repeat((-exponent - 1) as usize)),
+        };
+    }
+    let (first, rest) = digits.split_at(1);
+    let point = if rest.is_empty() { "" } else { "." };
+    let direction = if exponent < 0 { '-' } else { '+' };
+    format!("{sign}{first}{point}{rest}e{direction}{}", exponent.abs())
+}
+
+/// A score from a client. `None` of what is no number.
+pub(crate) fn read(text: &[u8]) -> Option<f64> {
+    let is_number = text.first().is_some_and(|first| !first.is_ascii_whitespace());
+    let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    (is_number && !score.is_nan()).then_some(score)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scores_are_written_as_redis_does() {
+        for (score, text) in [
+            (0.0, "0"),
+            (-0.0, "-0"),
+            (3.0, "3"),
+            (-17.0, "-17"),
+            (1.5, "1.5"),
+            (0.1, "0.1"),
+            (0.1 + 0.2, "0.30000000000000004"),
+            (1e8, "100000000"),
+            (1e15, "1000000000000000"),
+            (1e20, "1e+20"),
+            (1.25e21, "1.25e+21"),
+            (1.7e-5, "0.000017"),
+            (1e-7, "1e-7"),
+            (1.2345e-10, "1.2345e-10"),
+            (-1.7976931348623157e308, "-1.7976931348623157e+308"),
+            (f64::INFINITY, "inf"),
+            (f64::NEG_INFINITY, "-inf"),
+        ] {
+            assert_eq!(written(score), text);
+            assert_eq!(read(text.as_bytes()), Some(score));
+        }
+        assert!(["", " 1", "nan", "x", "1 "].iter().all(|text| read(text.as_bytes()).is_none()));
+    }
+}

@@ -1,0 +1,510 @@
+//! Elements one after another: packed into one string while they are few, then in blocks.
+//!
+//! Blocks are divided when they are full and joined when they are nearly empty, so that no operation on one
+//! element moves more than a block. A list or a ranking is divided where it stands; elements with a hash stay
+//! in the order in which they came, and a full block is divided by their hashes.
+
+use std::ops::Range;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::blocks::{Block, Blocks, Place};
+use crate::layout::{Layout, listed_before, text};
+use crate::memory::{Memory, NoMemory};
+
+mod room;
+#[cfg(test)]
+mod tests;
+
+/// Bytes of a usual block: with what its owner adds, two KiB.
+pub(crate) const BLOCK_BYTES: usize = 2032;
+/// Longest packed form.
+const PACKED_BYTES_MAX: usize = 2000;
+/// The number of elements, before them.
+const COUNT_BYTES: usize = 2;
+
+/// A position between elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    place: Place,
+    /// In bytes.
+    at: usize,
+}
+
+/// An element, by its name.
+#[derive(Clone, Debug)]
+pub(crate) struct Found {
+    cursor: Cursor,
+    bytes: usize,
+}
+
+/// Elements in order.
+#[derive(Debug)]
+pub(crate) struct Sequence {
+    layout: Layout,
+    /// All elements behind their number, unless there are blocks.
+    packed: Vec<u8>,
+    packed_count: usize,
+    blocks: Blocks,
+}
+
+/// The hash of a member or field, short enough for clients that keep cursors as floating-point numbers.
+#[inline]
+pub(crate) fn hash(name: &[u8], seed: u64) -> u64 {
+    xxh3_64_with_seed(name, seed) >> 16
+}
+
+impl Sequence {
+    pub(crate) fn new(layout: Layout) -> Self {
+        let packed = vec![0; COUNT_BYTES];
+        Self { layout, packed, packed_count: 0, blocks: Blocks::default() }
+    }
+
+    /// Takes the packed form.
+    pub(crate) fn load(&mut self, layout: Layout, packed: &[u8]) {
+        self.layout = layout;
+        self.load_packed(packed);
+    }
+
+    /// The same for one of this layout.
+    pub(crate) fn load_packed(&mut self, packed: &[u8]) {
+        assert!(self.is_packed(), "blocks have an owner");
+        self.packed.clear();
+        self.packed.extend_from_slice(packed);
+        self.packed_count = u16::from_le_bytes([packed[0], packed[1]]).into();
+    }
+
+    /// The packed form, if it has one.
+    pub(crate) fn packed(&mut self) -> Option<&[u8]> {
+        let count = (self.packed_count as u16).to_le_bytes();
+        self.is_packed().then(|| {
+            self.packed[..COUNT_BYTES].copy_from_slice(&count);
+            &self.packed[..]
+        })
+    }
+
+    #[inline]
+    pub(crate) fn is_packed(&self) -> bool {
+        self.blocks.is_empty()
+    }
+
+    /// Number of elements.
+    #[inline]
+    pub(crate) fn count(&self) -> usize {
+        if self.is_packed() { self.packed_count } else { self.blocks.count() }
+    }
+
+    /// Bytes of all elements.
+    pub(crate) fn bytes(&self) -> usize {
+        if self.is_packed() { self.packed.len() } else { self.blocks.bytes() }
+    }
+
+    pub(crate) fn blocks(&self) -> &Blocks {
+        &self.blocks
+    }
+
+    pub(crate) fn blocks_mut(&mut self) -> &mut Blocks {
+        &mut self.blocks
+    }
+
+    /// Whether another element of this length leaves it packed.
+    pub(crate) fn stays_packed(&self, bytes: usize) -> bool {
+        self.is_packed()
+            && self.packed.len() + bytes <= PACKED_BYTES_MAX
+            && self.packed_count < u16::MAX.into()
+    }
+
+    /// The elements of a block.
+    #[inline]
+    pub(crate) fn elements<'m>(&'m self, place: Place, memory: &'m impl Memory) -> &'m [u8] {
+        if self.is_packed() {
+            return &self.packed[COUNT_BYTES..];
+        }
+        let block = self.blocks.get(place);
+        &memory.bytes(block.id)[..block.bytes as usize]
+    }
+
+    pub(crate) fn start(&self) -> Cursor {
+        Cursor { place: Place::default(), at: 0 }
+    }
+
+    pub(crate) fn end(&self) -> Cursor {
+        if self.is_packed() {
+            return Cursor { place: Place::default(), at: self.packed.len() - COUNT_BYTES };
+        }
+        let place = self.blocks.last();
+        Cursor { place, at: self.blocks.get(place).bytes as usize }
+    }
+
+    /// Before element number `index`.
+    pub(crate) fn seek(&self, index: usize, memory: &impl Memory) -> Cursor {
+        if index == self.count() {
+            return self.end();
+        }
+        let (place, within) =
+            if self.is_packed() { (Place::default(), index) } else { self.blocks.at_index(index) };
+        let bytes = self.elements(place, memory);
+        if self.layout == Layout::Listed {
+            let count = match self.is_packed() {
+                true => self.packed_count,
+                false => self.blocks.get(place).count as usize,
+            };
+            if within > count / 2 {
+                let at = (within..count).fold(bytes.len(), |end, _| listed_before(bytes, end));
+                return Cursor { place, at };
+            }
+        }
+        let at = (0..within).fold(0, |at, _| at + self.layout.element_bytes(&bytes[at..]));
+        Cursor { place, at }
+    }
+
+    /// The number of elements that are before a certain point, and where that is. `is_before` tells that of an
+    /// element; `is_block_before` of a whole block's first one by its order, unless that does not suffice.
+    pub(crate) fn rank(
+        &self,
+        memory: &impl Memory,
+        is_block_before: impl Fn(u64) -> Option<bool>,
+        is_before: impl Fn(&[u8]) -> bool,
+    ) -> (usize, Cursor) {
+        let (mut count, mut place) = (0, Place::default());
+        if !self.is_packed() {
+            place = self.blocks.last_where(|block| {
+                is_block_before(block.order).unwrap_or_else(|| is_before(memory.bytes(block.id)))
+            });
+            count = self.blocks.index_of(place);
+        }
+        let (bytes, mut at) = (self.elements(place, memory), 0);
+        while at < bytes.len() && is_before(&bytes[at..]) {
+            at += self.layout.element_bytes(&bytes[at..]);
+            count += 1;
+        }
+        (count, Cursor { place, at })
+    }
+
+    /// Shows elements from number `index` on, until `show` has enough.
+    pub(crate) fn visit(
+        &self,
+        index: usize,
+        memory: &impl Memory,
+        mut show: impl FnMut(&[u8]) -> bool,
+    ) {
+        if index >= self.count() {
+            return;
+        }
+        let Cursor { place, mut at } = self.seek(index, memory);
+        let mut place = Some(place);
+        while let Some(here) = place {
+            let bytes = self.elements(here, memory);
+            while at < bytes.len() {
+                let end = at + self.layout.element_bytes(&bytes[at..]);
+                if !show(&bytes[at..end]) {
+                    return;
+                }
+                at = end;
+            }
+            (place, at) = (if self.is_packed() { None } else { self.blocks.next(here) }, 0);
+        }
+    }
+
+    /// The same in the other direction.
+    pub(crate) fn visit_back(
+        &self,
+        index: usize,
+        memory: &impl Memory,
+        mut show: impl FnMut(&[u8]) -> bool,
+    ) {
+        if index >= self.count() {
+            return;
+        }
+        let Cursor { place, at } = self.seek(index, memory);
+        let (mut place, mut last) = (Some(place), Some(at));
+        let mut starts = Vec::new();
+        if self.layout == Layout::Listed {
+            let here = place.expect("it has elements");
+            let bytes = self.elements(here, memory);
+            let mut at = at;
+            loop {
+                if !show(&bytes[at..]) {
+                    return;
+                }
+                if at == 0 {
+                    break;
+                }
+                at = listed_before(bytes, at);
+            }
+            (place, last) =
+                (if self.is_packed() { None } else { self.blocks.previous(here) }, None);
+        }
+        while let Some(here) = place {
+            let (bytes, mut at) = (self.elements(here, memory), 0);
+            starts.clear();
+            while at < bytes.len() && last.is_none_or(|last| at <= last) {
+                starts.push(at);
+                at += self.layout.element_bytes(&bytes[at..]);
+            }
+            let mut end = at;
+            for start in starts.drain(..).rev() {
+                if !show(&bytes[start..end]) {
+                    return;
+                }
+                end = start;
+            }
+            (place, last) =
+                (if self.is_packed() { None } else { self.blocks.previous(here) }, None);
+        }
+    }
+
+    /// Shows elements from a hash on, about `count` of them or `bytes_max`: whole blocks.
+    /// Returns where to go on, or 0. So all
+    /// that are there from the first call to the last one are shown, whatever is added or removed meanwhile.
+    pub(crate) fn scan(
+        &self,
+        from: u64,
+        (count, bytes_max, seed): (usize, usize, u64),
+        memory: &impl Memory,
+        mut show: impl FnMut(&[u8]),
+    ) -> u64 {
+        if self.is_packed() {
+            self.visit(0, memory, |element| {
+                show(element);
+                true
+            });
+            return 0;
+        }
+        let (mut place, mut shown, mut passed) = (self.hashed_place(from), 0, 0);
+        loop {
+            let (bytes, mut at) = (self.elements(place, memory), 0);
+            while at < bytes.len() {
+                let element = &bytes[at..][..self.layout.element_bytes(&bytes[at..])];
+                if hash(text(element), seed) >= from {
+                    show(element);
+                    shown += 1;
+                }
+                at += element.len();
+            }
+            passed += bytes.len();
+            match self.blocks.next(place) {
+                None => return 0,
+                Some(next) if shown >= count || passed >= bytes_max => {
+                    return self.blocks.get(next).order;
+                }
+                Some(next) => place = next,
+            }
+        }
+    }
+
+    /// Moves the elements into blocks.
+    pub(crate) fn spread(&mut self, memory: &mut impl Memory) -> Result<(), NoMemory> {
+        let bytes = &self.packed[COUNT_BYTES..];
+        let id = memory.allocate(BLOCK_BYTES.max(bytes.len())).ok_or(NoMemory)?;
+        memory.bytes_mut(id)[..bytes.len()].copy_from_slice(bytes);
+        let order = if bytes.is_empty() { 0 } else { self.layout.order(bytes) };
+        let (count, bytes) = (self.packed_count as u32, bytes.len() as u32);
+        self.blocks.begin(Block { id, count, bytes, order });
+        (self.packed, self.packed_count) = (Vec::new(), 0);
+        Ok(())
+    }
+
+    /// Inserts an element of a list or ranking.
+    pub(crate) fn insert(
+        &mut self,
+        mut cursor: Cursor,
+        element: &[u8],
+        memory: &mut impl Memory,
+    ) -> Result<(), NoMemory> {
+        debug_assert!(!self.layout.is_hashed());
+        if self.stays_packed(element.len()) {
+            self.splice_packed(cursor.at..cursor.at, element);
+            self.packed_count += 1;
+            return Ok(());
+        }
+        if self.is_packed() {
+            self.spread(memory)?;
+        }
+        while !self.has_room(cursor.place, element.len(), memory) {
+            cursor = self.make_room(cursor, element.len(), memory)?;
+        }
+        self.splice(cursor, 0, element, memory);
+        self.blocks.update(cursor.place, |block| block.count += 1);
+        Ok(())
+    }
+
+    /// Adds an element that is found by its hash.
+    pub(crate) fn insert_hashed(
+        &mut self,
+        element: &[u8],
+        seed: u64,
+        memory: &mut impl Memory,
+    ) -> Result<(), NoMemory> {
+        if self.stays_packed(element.len()) {
+            self.packed.extend_from_slice(element);
+            self.packed_count += 1;
+            return Ok(());
+        }
+        if self.is_packed() {
+            self.spread(memory)?;
+        }
+        let hash = hash(text(element), seed);
+        let mut place = self.hashed_place(hash);
+        while !self.has_room(place, element.len(), memory) {
+            self.divide(place, (hash, element.len()), seed, memory)?;
+            place = self.hashed_place(hash);
+        }
+        let at = self.blocks.get(place).bytes as usize;
+        self.splice(Cursor { place, at }, 0, element, memory);
+        self.blocks.update(place, |block| block.count += 1);
+        Ok(())
+    }
+
+    /// The element that begins with the string `name`.
+    pub(crate) fn find(&self, name: &[u8], seed: u64, memory: &impl Memory) -> Option<Found> {
+        let place =
+            if self.is_packed() { Place::default() } else { self.hashed_place(hash(name, seed)) };
+        let (bytes, mut at) = (self.elements(place, memory), 0);
+        while at < bytes.len() {
+            let element = &bytes[at..];
+            let length = self.layout.element_bytes(element);
+            if text(element) == name {
+                return Some(Found { cursor: Cursor { place, at }, bytes: length });
+            }
+            at += length;
+        }
+        None
+    }
+
+    /// An element that was found.
+    pub(crate) fn get<'m>(&'m self, found: &Found, memory: &'m impl Memory) -> &'m [u8] {
+        &self.elements(found.cursor.place, memory)[found.cursor.at..][..found.bytes]
+    }
+
+    /// Puts another element with the same name in the place of the one that was found.
+    pub(crate) fn replace(
+        &mut self,
+        found: &Found,
+        element: &[u8],
+        seed: u64,
+        memory: &mut impl Memory,
+    ) -> Result<(), NoMemory> {
+        let Found { cursor, bytes } = *found;
+        if self.is_packed() {
+            if element.len() <= bytes || self.stays_packed(element.len() - bytes) {
+                self.splice_packed(cursor.at..cursor.at + bytes, element);
+                return Ok(());
+            }
+            self.spread(memory)?;
+        }
+        let more = element.len().saturating_sub(bytes);
+        if self.has_room(cursor.place, more, memory) {
+            self.splice(cursor, bytes, element, memory);
+            return Ok(());
+        }
+        let name = text(element);
+        self.divide(cursor.place, (hash(name, seed), element.len()), seed, memory)?;
+        let found = self.find(name, seed, memory).expect("it is still there");
+        self.replace(&found, element, seed, memory)
+    }
+
+    /// Removes an element that was found.
+    pub(crate) fn remove(&mut self, found: &Found, memory: &mut impl Memory) {
+        self.cut(found.cursor, (found.bytes, 1), memory);
+    }
+
+    /// Removes `count` elements from number `index` on.
+    pub(crate) fn remove_range(&mut self, index: usize, count: usize, memory: &mut impl Memory) {
+        let mut left = count;
+        while left > 0 {
+            let cursor = self.seek(index, memory);
+            let (bytes, mut end, mut cut) = (self.elements(cursor.place, memory), cursor.at, 0);
+            if !self.is_packed()
+                && cursor.at == 0
+                && let all = self.blocks.get(cursor.place).count as usize
+                && all <= left
+            {
+                (end, cut) = (bytes.len(), all);
+            }
+            while end < bytes.len() && cut < left {
+                end += self.layout.element_bytes(&bytes[end..]);
+                cut += 1;
+            }
+            self.cut(cursor, (end - cursor.at, cut), memory);
+            left -= cut;
+        }
+    }
+
+    /// Gives all blocks back.
+    pub(crate) fn clear(&mut self, memory: &mut impl Memory) {
+        while let Some(block) = self.blocks.pop() {
+            memory.free(block.id);
+        }
+        self.become_empty();
+    }
+
+    fn become_empty(&mut self) {
+        self.packed.clear();
+        self.packed.resize(COUNT_BYTES, 0);
+        self.packed_count = 0;
+    }
+
+    /// The block whose range of hashes has this one.
+    #[inline]
+    fn hashed_place(&self, hash: u64) -> Place {
+        self.blocks.last_where(|block| block.order <= hash)
+    }
+
+    fn has_room(&self, place: Place, bytes: usize, memory: &impl Memory) -> bool {
+        let block = self.blocks.get(place);
+        block.bytes as usize + bytes <= memory.bytes(block.id).len()
+    }
+
+    fn splice_packed(&mut self, range: Range<usize>, new: &[u8]) {
+        let (start, end, used) =
+            (COUNT_BYTES + range.start, COUNT_BYTES + range.end, self.packed.len());
+        let length = used + new.len() - range.len();
+        self.packed.resize(length.max(used), 0);
+        self.packed.copy_within(end..used, start + new.len());
+        self.packed[start..start + new.len()].copy_from_slice(new);
+        self.packed.truncate(length);
+    }
+
+    /// Puts bytes in the place of `old` others of a block that has room.
+    fn splice(&mut self, cursor: Cursor, old: usize, new: &[u8], memory: &mut impl Memory) {
+        let block = self.blocks.get(cursor.place);
+        let (used, bytes) = (block.bytes as usize, memory.bytes_mut(block.id));
+        bytes.copy_within(cursor.at + old..used, cursor.at + new.len());
+        bytes[cursor.at..cursor.at + new.len()].copy_from_slice(new);
+        let length = used + new.len() - old;
+        let begins_anew = cursor.at == 0 && length > 0 && !self.layout.is_hashed();
+        let order = begins_anew.then(|| self.layout.order(&bytes[..length]));
+        self.blocks.update(cursor.place, |block| {
+            block.bytes = length as u32;
+            block.order = order.unwrap_or(block.order);
+        });
+    }
+
+    /// Removes so many bytes, which are so many elements of one block.
+    fn cut(&mut self, cursor: Cursor, (bytes, count): (usize, usize), memory: &mut impl Memory) {
+        if self.is_packed() {
+            self.splice_packed(cursor.at..cursor.at + bytes, b"");
+            self.packed_count -= count;
+            return;
+        }
+        self.splice(cursor, bytes, b"", memory);
+        self.blocks.update(cursor.place, |block| block.count -= count as u32);
+        let block = *self.blocks.get(cursor.place);
+        if block.count == 0 {
+            // Its hashes belong to the block before it, or else to the next one.
+            let next = self.blocks.next(cursor.place);
+            if let (None, Some(next)) = (self.blocks.previous(cursor.place), next)
+                && self.layout.is_hashed()
+            {
+                self.blocks.update(next, |next| next.order = block.order);
+            }
+            memory.free(self.blocks.remove(cursor.place).id);
+            if self.blocks.is_empty() {
+                self.become_empty();
+            }
+        } else if (block.bytes as usize) < BLOCK_BYTES / 4 {
+            self.join(cursor.place, memory);
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! Commands on sorted sets.
+//!
+//! The members lie in the order of their scores. A large set has them once more with their scores, to be found
+//! by name.
+
+use std::ops::Range;
+
+use crate::layout::{SCORE_BYTES, push_string, score, string, text};
+use crate::limits::Search;
+use crate::memory::Memory;
+use crate::ranges::{Bound, By, Selection, between};
+use crate::run::{Outcome, Refusal, Run, SYNTAX};
+use crate::scores::{read, written};
+use ringlane_types::call::Function;
+use ringlane_types::data::DataWriter;
+
+const NO_FLOAT: Refusal = "ERR value is not a valid float";
+const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
+
+/// When ZADD changes something.
+#[derive(Clone, Copy, Debug, Default)]
+struct Conditions {
+    only_new: bool,
+    only_present: bool,
+    only_greater: bool,
+    only_less: bool,
+    counts_changes: bool,
+    adds: bool,
+}
+
+/// What has become of a member.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Scored {
+    New(f64),
+    Changed(f64),
+    Same(f64),
+    Refused,
+}
+
+/// The member of an element in order.
+pub(crate) fn member(element: &[u8]) -> &[u8] {
+    text(&element[SCORE_BYTES..])
+}
+
+/// Writes a member, with its score if that is wanted.
+fn show(answer: &mut DataWriter<'_>, element: &[u8], with_score: bool) {
+    if with_score {
+        answer.list(2);
+    }
+    answer.bytes(member(element));
+    if with_score {
+        answer.double(&written(score(element)));
+    }
+}
+
+impl<M: Memory> Run<'_, '_, M> {
+    fn score_of(&self, name: &[u8]) -> Option<f64> {
+        let set = &self.collection.elements;
+        if set.is_packed() {
+            let mut found = None;
+            set.visit(0, self.memory, |element| {
+                found = (member(element) == name).then(|| score(element));
+                found.is_none()
+            });
+            return found;
+        }
+        let scores = &self.collection.scores;
+        let found = scores.find(name, self.context.seed, self.memory)?;
+        let element = scores.get(&found, self.memory);
+        Some(score(&element[string(element).1..]))
+    }
+
+    /// Adds a member that the set does not have.
+    fn insert_member(&mut self, name: &[u8], value: f64) -> Outcome {
+        self.check(name)?;
+        let seed = self.context.seed;
+        self.element.clear();
+        self.element.extend_from_slice(&value.to_le_bytes());
+        push_string(&mut self.element, name);
+        if self.collection.elements.is_packed()
+            && !self.collection.elements.stays_packed(self.element.len())
+        {
+            self.spread()?;
+        }
+        let set = &mut self.collection.elements;
+        if !set.is_packed() {
+            let mut named = Vec::with_capacity(self.element.len());
+            push_string(&mut named, name);
+            named.extend_from_slice(&value.to_le_bytes());
+            self.collection.scores.insert_hashed(&named, seed, self.memory)?;
+        }
+        let (_, cursor) = Bound::Member(value, name).rank(set, self.memory);
+        if let Err(error) = set.insert(cursor, &self.element, self.memory) {
+            let scores = &mut self.collection.scores;
+            if let Some(found) = scores.find(name, seed, self.memory) {
+                scores.remove(&found, self.memory);
+            }
+            return Err(error.into());
+        }
+        self.has_changed = true;
+        Ok(())
+    }
+
+    /// Moves a packed set into blocks, and lists its members by name.
+    fn spread(&mut self) -> Outcome {
+        let (set, scores) = (&mut self.collection.elements, &mut self.collection.scores);
+        let mut all = Vec::new();
+        set.visit(0, self.memory, |element| {
+            let mut named = element[SCORE_BYTES..].to_vec();
+            named.extend_from_slice(&element[..SCORE_BYTES]);
+            all.push(named);
+            true
+        });
+        let mut outcome = Ok(());
+        for named in &all {
+            outcome =
+                outcome.and_then(|()| scores.insert_hashed(named, self.context.seed, self.memory));
+        }
+        outcome = outcome.and_then(|()| set.spread(self.memory));
+        if let Err(error) = outcome {
+            scores.clear(self.memory);
+            return Err(error.into());
+        }
+        Ok(())
+    }
+
+    /// Removes a member that the set has with this score.
+    fn remove_member(&mut self, name: &[u8], value: f64) {
+        let (rank, _) = Bound::Member(value, name).rank(&self.collection.elements, self.memory);
+        self.remove_ranks(rank..rank + 1);
+    }
+
+    fn remove_ranks(&mut self, range: Range<usize>) {
+        if range.is_empty() {
+            return;
+        }
+        let (set, scores) = (&mut self.collection.elements, &mut self.collection.scores);
+        if !set.is_packed() {
+            let (mut names, mut left) = (Vec::new(), range.len());
+            set.visit(range.start, self.memory, |element| {
+                names.push(member(element).to_vec());
+                left -= 1;
+                left > 0
+            });
+            for name in names {
+                let found = scores.find(&name, self.context.seed, self.memory);
+                scores.remove(&found.expect("each member is listed by name"), self.memory);
+            }
+        }
+        set.remove_range(range.start, range.len(), self.memory);
+        self.has_changed = true;
+    }
+
+    fn put_score(
+        &mut self,
+        name: &[u8],
+        given: f64,
+        conditions: Conditions,
+    ) -> Result<Scored, Refusal> {
+        let Some(old) = self.score_of(name) else {
+            if conditions.only_present {
+                return Ok(Scored::Refused);
+            }
+            self.insert_member(name, given)?;
+            return Ok(Scored::New(given));
+        };
+        let new = if conditions.adds { old + given } else { given };
+        if new.is_nan() {
+            return Err(NO_NUMBER);
+        }
+        if conditions.only_new
+            || (conditions.only_greater && new <= old)
+            || (conditions.only_less && new >= old)
+        {
+            return Ok(Scored::Refused);
+        }
+        if new == old {
+            return Ok(Scored::Same(new));
+        }
+        self.remove_member(name, old);
+        if let Err(refusal) = self.insert_member(name, new) {
+            // What was removed has left room.
+            self.insert_member(name, old)?;
+            return Err(refusal);
+        }
+        Ok(Scored::Changed(new))
+    }
+
+    /// ZADD.
+    pub(crate) fn add_scored(&mut self) -> Outcome {
+        let mut conditions = Conditions::default();
+        let mut pairs = self.arguments;
+        while let Some(option) = self.option() {
+            match &option[..] {
+                b"NX" => conditions.only_new = true,
+                b"XX" => conditions.only_present = true,
+                b"GT" => conditions.only_greater = true,
+                b"LT" => conditions.only_less = true,
+                b"CH" => conditions.counts_changes = true,
+                b"INCR" => conditions.adds = true,
+                _ => break,
+            }
+            pairs = self.arguments;
+        }
+        let Conditions { only_new, only_present, only_greater, only_less, adds, .. } = conditions;
+        let count = pairs.count();
+        if count == 0 || !count.is_multiple_of(2) {
+            return Err(SYNTAX);
+        }
+        if only_new && only_present {
+            return Err("ERR XX and NX options at the same time are not compatible");
+        }
+        if (only_new && (only_greater || only_less)) || (only_greater && only_less) {
+            return Err("ERR GT, LT, and/or NX options at the same time are not compatible");
+        }
+        if adds && count > 2 {
+            return Err("ERR INCR option supports a single increment-element pair");
+        }
+        if { pairs }.step_by(2).any(|score| read(score).is_none()) {
+            return Err(NO_FLOAT);
+        }
+        self.check_arguments()?;
+        let (mut added, mut changed, mut last) = (0, 0, Scored::Refused);
+        while let (Some(score), Some(name)) = (pairs.next(), pairs.next()) {
+            last = self.put_score(name, read(score).ok_or(NO_FLOAT)?, conditions)?;
+            added += i64::from(matches!(last, Scored::New(_)));
+            changed += i64::from(matches!(last, Scored::Changed(_)));
+        }
+        match last {
+            Scored::Refused if adds => self.answer.null(),
+            Scored::New(score) | Scored::Changed(score) | Scored::Same(score) if adds => {
+                self.answer.double(&written(score));
+            }
+            _ => self.answer.integer(added + if conditions.counts_changes { changed } else { 0 }),
+        }
+        Ok(())
+    }
+
+    /// ZINCRBY.
+    pub(crate) fn add_to_score(&mut self) -> Outcome {
+        let (given, name) = (self.argument()?, self.argument()?);
+        let given = read(given).ok_or(NO_FLOAT)?;
+        let conditions = Conditions { adds: true, ..Conditions::default() };
+        let (Scored::New(score) | Scored::Changed(score) | Scored::Same(score)) =
+            self.put_score(name, given, conditions)?
+        else {
+            unreachable!("it has no conditions");
+        };
+        self.answer.double(&written(score));
+        Ok(())
+    }
+
+    /// ZREM.
+    pub(crate) fn remove_scored(&mut self) -> Outcome {
+        let mut removed = 0;
+        while let Some(name) = self.arguments.next() {
+            if let Some(score) = self.score_of(name) {
+                self.remove_member(name, score);
+                removed += 1;
+            }
+        }
+        self.answer.integer(removed);
+        Ok(())
+    }
+
+    /// ZSCORE.
+    pub(crate) fn score(&mut self) -> Outcome {
+        let name = self.argument()?;
+        match self.score_of(name) {
+            Some(score) => self.answer.double(&written(score)),
+            None => self.answer.null(),
+        }
+        Ok(())
+    }
+
+    /// ZMSCORE.
+    pub(crate) fn scores(&mut self) -> Outcome {
+        self.answer.list(self.arguments.count());
+        while self.arguments.clone().next().is_some() {
+            self.score()?;
+        }
+        Ok(())
+    }
+
+    /// ZRANK, ZREVRANK.
+    pub(crate) fn rank(&mut self, from_end: bool) -> Outcome {
+        let name = self.argument()?;
+        let with_score = match self.option().as_deref() {
+            None => false,
+            Some(b"WITHSCORE") => true,
+            Some(_) => return Err(SYNTAX),
+        };
+        let Some(score) = self.score_of(name) else {
+            self.answer.null();
+            return Ok(());
+        };
+        let set = &self.collection.elements;
+        let (rank, _) = Bound::Member(score, name).rank(set, self.memory);
+        if with_score {
+            self.answer.list(2);
+        }
+        self.answer.integer(if from_end { set.count() - 1 - rank } else { rank } as i64);
+        if with_score {
+            self.answer.double(&written(score));
+        }
+        Ok(())
+    }
+
+    /// ZCOUNT, ZLEXCOUNT.
+    pub(crate) fn count_range(&mut self, by_name: bool) -> Outcome {
+        let ends = (self.argument()?, self.argument()?);
+        let by = if by_name { By::Name } else { By::Score };
+        let range = between(ends, by, &self.collection.elements, self.memory)?;
+        self.answer.integer(range.len() as i64);
+        Ok(())
+    }
+
+    /// ZRANGE and its like.
+    pub(crate) fn ranked_range(&mut self, function: Function) -> Outcome {
+        let set = &self.collection.elements;
+        let Selection { range, is_reversed, with_scores } =
+            Selection::read(function, self.arguments, set, self.memory)?;
+        self.answer.list(range.len());
+        self.show_ranks(range, is_reversed, with_scores);
+        Ok(())
+    }
+
+    fn show_ranks(&mut self, range: Range<usize>, is_reversed: bool, with_scores: bool) {
+        let (set, answer, mut left) = (&self.collection.elements, &mut self.answer, range.len());
+        let mut shown = |element: &[u8]| {
+            show(answer, element, with_scores);
+            left -= 1;
+            left > 0 && self.context.fits(answer)
+        };
+        match (range.is_empty(), is_reversed) {
+            (true, _) => {}
+            (_, true) => set.visit_back(range.end - 1, self.memory, &mut shown),
+            (_, false) => set.visit(range.start, self.memory, &mut shown),
+        }
+    }
+
+    /// ZPOPMIN, ZPOPMAX.
+    pub(crate) fn pop_ranked(&mut self, from_end: bool) -> Outcome {
+        let (wanted, members) = (self.wanted()?, self.collection.count());
+        let count = wanted.unwrap_or(1).min(members);
+        self.context.check_count(count)?;
+        let range = if from_end { members - count..members } else { 0..count };
+        // One member by itself is answered without a list around it.
+        if wanted.is_some() || count == 0 {
+            self.answer.list(count);
+        }
+        self.show_ranks(range.clone(), from_end, true);
+        if self.may_remove_answered() {
+            self.remove_ranks(range);
+        }
+        Ok(())
+    }
+
+    /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX.
+    pub(crate) fn remove_ranked(&mut self, function: Function) -> Outcome {
+        let ends = (self.argument()?, self.argument()?);
+        let by = match function {
+            Function::ZRemRangeByScore => By::Score,
+            Function::ZRemRangeByLex => By::Name,
+            _ => By::Rank,
+        };
+        let range = between(ends, by, &self.collection.elements, self.memory)?;
+        self.context.check_count(range.len())?;
+        // Their names are copied and hashed.
+        let (mut search, mut ranks) = (Search::new(self.context), range.clone());
+        let passes = |element: &[u8]| ranks.next().is_some() && search.passes(element.len());
+        self.collection.elements.visit(range.start, self.memory, passes);
+        search.end()?;
+        self.answer.integer(range.len() as i64);
+        self.remove_ranks(range);
+        Ok(())
+    }
+}

@@ -1,0 +1,304 @@
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::testing::Heap;
+use proptest::prelude::*;
+use ringlane_types::call::Arguments;
+
+/// A collection with memory of its own.
+struct Bench {
+    collection: Collection,
+    memory: Heap,
+    random: u64,
+}
+
+impl Bench {
+    fn new(value_type: ValueType) -> Self {
+        Self { collection: Collection::new(value_type), memory: Heap::default(), random: 1 }
+    }
+
+    /// Runs a function and returns its answer, items divided by blanks.
+    fn ask(&mut self, function: Function, arguments: &str) -> String {
+        let mut list = Vec::new();
+        for argument in arguments.split(' ').filter(|argument| !argument.is_empty()) {
+            Arguments::push(&mut list, argument.as_bytes());
+        }
+        let (mut answer, call) = (Vec::new(), Call::new(function, Arguments(&list)));
+        self.random += 1;
+        let context = CollectionContext {
+            seed: 3,
+            random: self.random,
+            element_bytes_max: 100_000,
+            answer_bytes_max: 1 << 20,
+        };
+        run(&call, &mut self.collection, &mut self.memory, &context, &mut answer);
+        let text = String::from_utf8_lossy(&answer).replace("\r\n", " ");
+        let words = text.split(' ').filter(|word| !word.starts_with('$') && !word.is_empty());
+        words.collect::<Vec<_>>().join(" ")
+    }
+
+    fn answers(&mut self, cases: &[(Function, &str, &str)]) {
+        for (function, arguments, answer) in cases {
+            assert_eq!(self.ask(*function, arguments), *answer, "{function:?} {arguments}");
+        }
+    }
+}
+
+#[test]
+fn lists_answer_as_in_redis() {
+    use Function::*;
+    Bench::new(ValueType::List).answers(&[
+        (LPushX, "a", ":0"),
+        (LPop, "", "_"),
+        (RPush, "a b c", ":3"),
+        (LPush, "x y", ":5"),
+        (LRange, "0 -1", "*5 y x a b c"),
+        (LRange, "-2 1", "*0"),
+        (LIndex, "-1", "c"),
+        (LIndex, "5", "_"),
+        (LSet, "1 X", "+OK"),
+        (LSet, "9 X", "-ERR index out of range"),
+        (LInsert, "BEFORE a new", ":6"),
+        (LInsert, "after none new", ":-1"),
+        (LPos, "a", ":3"),
+        (LPos, "a RANK -1 COUNT 0", "*1 :3"),
+        (RPush, "a a", ":8"),
+        (LPos, "a COUNT 2", "*2 :3 :6"),
+        (LRem, "-2 a", ":2"),
+        (LRange, "0 -1", "*6 y X new a b c"),
+        (LTrim, "1 -2", "+OK"),
+        (RPop, "2", "*2 b a"),
+        (LPop, "-1", "-ERR value is out of range, must be positive"),
+        (LPop, "9", "*2 X new"),
+        (LLen, "", ":0"),
+        (LSet, "0 a", "-ERR no such key"),
+    ]);
+}
+
+#[test]
+fn hashes_and_sets_answer_as_in_redis() {
+    use Function::*;
+    Bench::new(ValueType::Hash).answers(&[
+        (HSet, "a 1 b 2", ":2"),
+        (HSet, "a 1 b", "-ERR wrong number of arguments for 'hset' command"),
+        (HSet, "a 3 c 4", ":1"),
+        (HMSet, "a 5", "+OK"),
+        (HSetNx, "a 7", ":0"),
+        (HGetAll, "", "%3 a 5 b 2 c 4"),
+        (HMGet, "a x c", "*3 5 _ 4"),
+        (HIncrBy, "a -9", ":-4"),
+        (HIncrByFloat, "new 0.1", "0.1"),
+        (HIncrByFloat, "new 0.2", "0.3"),
+        (HIncrBy, "new 1", "-ERR hash value is not an integer"),
+        (HStrLen, "new", ":3"),
+        (HKeys, "", "*4 a b c new"),
+        (HVals, "", "*4 -4 2 4 0.3"),
+        (HExists, "b", ":1"),
+        (HDel, "b c x", ":2"),
+        (HRandField, "5 WITHVALUES", "*2 *2 a -4 *2 new 0.3"),
+        (HScan, "0 MATCH n*", "*2 0 *2 new 0.3"),
+        (HScan, "0 NOVALUES", "*2 0 *2 a new"),
+    ]);
+    Bench::new(ValueType::Set).answers(&[
+        (SRandMember, "", "_"),
+        (SAdd, "a b a c", ":3"),
+        (SIsMember, "a", ":1"),
+        (SMIsMember, "a x", "*2 :1 :0"),
+        (SMembers, "", "~3 a b c"),
+        (SRem, "a x", ":1"),
+        (SCard, "", ":2"),
+        (SScan, "0", "*2 0 *2 b c"),
+        (SPop, "7", "~2 b c"),
+        (SPop, "", "_"),
+    ]);
+}
+
+#[test]
+fn sorted_sets_answer_as_in_redis() {
+    use Function::*;
+    Bench::new(ValueType::SortedSet).answers(&[
+        (ZAdd, "1 a 2 b 3 c", ":3"),
+        (ZAdd, "5 a 6 d", ":1"),
+        (ZAdd, "CH 7 a 8 e", ":2"),
+        (ZAdd, "NX XX 1 a", "-ERR XX and NX options at the same time are not compatible"),
+        (ZAdd, "GT 1 a", ":0"),
+        (ZAdd, "XX INCR 1.5 a", ",8.5"),
+        (ZAdd, "NX INCR 1 a", "_"),
+        (ZAdd, "x a", "-ERR value is not a valid float"),
+        (ZRange, "0 -1", "*5 b c d e a"),
+        (ZRange, "0 0 REV WITHSCORES", "*1 *2 a ,8.5"),
+        (ZRange, "(2 +inf BYSCORE LIMIT 1 2", "*2 d e"),
+        (ZRevRangeByScore, "6 2 LIMIT 0 2", "*2 d c"),
+        (ZRangeByScore, "(6 (8", "*0"),
+        (ZCount, "2 6", ":3"),
+        (ZRank, "d", ":2"),
+        (ZRevRank, "d WITHSCORE", "*2 :2 ,6"),
+        (ZScore, "none", "_"),
+        (ZMScore, "a none", "*2 ,8.5 _"),
+        (ZIncrBy, "-inf b", ",-inf"),
+        (ZPopMin, "", "*2 b ,-inf"),
+        (ZPopMax, "2", "*2 *2 a ,8.5 *2 e ,8"),
+        (ZRemRangeByScore, "-inf 3", ":1"),
+        (ZRem, "d x", ":1"),
+        (ZPopMin, "", "*0"),
+        (ZAdd, "0 a 0 b 0 c 0 d", ":4"),
+        (ZRangeByLex, "[b (d", "*2 b c"),
+        (ZRevRangeByLex, "+ [c", "*2 d c"),
+        (ZLexCount, "- +", ":4"),
+        (ZRemRangeByLex, "- (c", ":2"),
+        (ZRemRangeByRank, "0 0", ":1"),
+        (ZScan, "0", "*2 0 *2 d 0"),
+    ]);
+}
+
+proptest! {
+    #[test]
+    fn sorted_sets_of_any_size_agree_with_a_map(steps in prop::collection::vec(any::<(u8, u16, i8)>(), 1..1200)) {
+        let mut bench = Bench::new(ValueType::SortedSet);
+        let mut naive = BTreeMap::<String, i64>::new();
+        for (kind, name, score) in steps {
+            let (name, score) = (format!("member:{}", name % 500), i64::from(score % 20));
+            match kind % 16 {
+                0 => {
+                    let is_there = naive.remove(&name).is_some();
+                    prop_assert_eq!(bench.ask(Function::ZRem, &name), format!(":{}", i64::from(is_there)));
+                }
+                1 => {
+                    let sum = naive.entry(name.clone()).or_default();
+                    *sum += score;
+                    let answer = bench.ask(Function::ZIncrBy, &format!("{score} {name}"));
+                    prop_assert_eq!(answer, format!(",{sum}"));
+                }
+                2 if score == 7 => {
+                    naive.retain(|_, other| *other != score);
+                    bench.ask(Function::ZRemRangeByScore, "7 7");
+                }
+                _ => {
+                    let is_new = naive.insert(name.clone(), score).is_none();
+                    let answer = bench.ask(Function::ZAdd, &format!("{score} {name}"));
+                    prop_assert_eq!(answer, format!(":{}", i64::from(is_new)));
+                }
+            }
+        }
+        let mut order: Vec<(i64, &String)> = naive.iter().map(|(name, score)| (*score, name)).collect();
+        order.sort();
+        let names: Vec<&str> = order.iter().map(|(_, name)| name.as_str()).collect();
+        let list = [&[format!("*{}", names.len()).as_str()], &names[..]].concat().join(" ");
+        prop_assert_eq!(bench.ask(Function::ZRange, "0 -1"), list);
+        for (rank, (score, name)) in order.iter().enumerate() {
+            prop_assert_eq!(bench.ask(Function::ZRank, &format!("{name} WITHSCORE")), format!("*2 :{rank} ,{score}"));
+        }
+        let set = &bench.collection;
+        prop_assert!(set.is_packed() || set.scores.count() == set.elements.count());
+    }
+
+    #[test]
+    fn a_scan_shows_all_that_stay(added in 0usize..3000, seed in any::<u64>()) {
+        let mut bench = Bench::new(ValueType::Set);
+        for number in 0..2000 {
+            bench.ask(Function::SAdd, &format!("stays:{number}"));
+        }
+        let (mut cursor, mut seen, mut step) = ("0".to_owned(), std::collections::HashSet::new(), 0);
+        loop {
+            let answer = bench.ask(Function::SScan, &format!("{cursor} COUNT 50"));
+            let mut words = answer.split(' ').skip(1);
+            cursor = words.next().expect("a cursor").to_owned();
+            seen.extend(words.skip(1).filter(|word| word.starts_with("stays")).map(str::to_owned));
+            if cursor == "0" {
+                break;
+            }
+            for number in 0..added / 20 {
+                let name = format!("{}:{number}", seed.wrapping_add(step));
+                let function = if step % 3 == 2 { Function::SRem } else { Function::SAdd };
+                bench.ask(function, &name);
+            }
+            step += 1;
+        }
+        prop_assert_eq!(seen.len(), 2000);
+    }
+}
+
+#[test]
+fn without_memory_a_sorted_set_stays_whole() {
+    for room in 0..20 {
+        let mut bench = Bench::new(ValueType::SortedSet);
+        bench.memory.left = room;
+        let mut kept = 0;
+        for number in 0..3000 {
+            let answer = bench.ask(Function::ZAdd, &format!("{} member:{number}", number % 7));
+            kept += usize::from(answer == ":1");
+        }
+        let set = &bench.collection;
+        assert!(set.count() == kept && kept > 50, "{kept} with {room} blocks");
+        assert!(set.is_packed() || set.scores.count() == kept);
+    }
+}
+
+#[test]
+fn a_copy_is_the_same() {
+    for count in [0, 5, 5000] {
+        let mut bench = Bench::new(ValueType::SortedSet);
+        for number in 0..count {
+            bench.ask(Function::ZAdd, &format!("{} member:{number}", number % 50));
+        }
+        let mut copy = Vec::new();
+        bench.collection.copy_to(&bench.memory, &mut copy);
+        let all = bench.ask(Function::ZRange, "0 -1 WITHSCORES");
+        let mut memory = Heap::default();
+        let collection = Collection::from_copy(&copy, &mut memory).expect("room");
+        let mut other = Bench { collection, memory, random: 1 };
+        assert_eq!(other.ask(Function::ZRange, "0 -1 WITHSCORES"), all);
+        assert_eq!(
+            other.ask(Function::ZScore, "member:3"),
+            bench.ask(Function::ZScore, "member:3")
+        );
+        let mut little = Heap::default();
+        little.left = 3;
+        assert_eq!(Collection::from_copy(&copy, &mut little).is_some(), count < 50);
+        assert!(count < 50 || little.used() == 0);
+    }
+}
+
+#[test]
+fn samples_are_elements_as_often_as_asked() {
+    let mut bench = Bench::new(ValueType::Hash);
+    for number in 0..3000 {
+        bench.ask(Function::HSet, &format!("field:{number} {number}"));
+    }
+    for (count, different) in [("2000", 2000), ("5", 5), ("5000", 3000), ("-4000", 1500), ("-3", 1)]
+    {
+        let answer = bench.ask(Function::HRandField, &format!("{count} WITHVALUES"));
+        let words: Vec<&str> = answer.split(' ').skip(1).collect();
+        let names: std::collections::HashSet<_> = words.chunks(3).map(|pair| pair[1]).collect();
+        assert!(names.len() >= different, "{count}: {}", names.len());
+        assert!(words.chunks(3).all(|pair| pair[1] == format!("field:{}", pair[2])));
+    }
+}
+
+#[test]
+fn what_would_take_long_or_answer_much_is_refused_and_changes_nothing() {
+    use Function::*;
+    let (long, too_long, fields) = ("v".repeat(90_000), "v".repeat(100_001), "1 ".repeat(20));
+    let short: String = (0..150_000).map(|number| format!("{number} -{number} ")).collect();
+    let long: String = (0..20).map(|number| format!("{number} {number}{long} ")).collect();
+    let partly_too_long = format!("-7 new 8 {too_long}");
+    let cases: [(_, _, &[_]); 7] = [
+        (RPush, &short, &[(LPos, "no"), (LRem, "0 1"), (LInsert, "AFTER no x"), (LRange, "0 -1")]),
+        (RPush, &long, &[(LPop, "99"), (RPop, "99"), (RPush, &partly_too_long)]),
+        (SAdd, &short, &[(SPop, "20000"), (SRandMember, "-20000"), (SMembers, "")]),
+        (SAdd, &long, &[(SPop, "99"), (SRandMember, "-999"), (SAdd, &partly_too_long)]),
+        (HSet, &long, &[(HMGet, &fields), (HGetAll, ""), (HSet, &partly_too_long)]),
+        (ZAdd, &short, &[(ZRemRangeByRank, "0 20000"), (ZPopMin, "20000"), (ZRange, "0 -1")]),
+        (ZAdd, &long, &[(ZPopMax, "99"), (ZAdd, &partly_too_long)]),
+    ];
+    for (fill, elements, commands) in cases {
+        let mut bench = Bench::new(fill.value_type());
+        let count = bench.ask(fill, elements);
+        for (function, arguments) in commands {
+            let answer = bench.ask(*function, arguments);
+            assert!(answer.starts_with("-ERR"), "{function:?} {arguments:.20}: {answer:.20}");
+            assert_eq!(bench.ask(LLen, ""), count, "{function:?}");
+        }
+        assert!(fill == RPush || bench.ask(SScan, "0 COUNT 999999").starts_with("*2"), "{fill:?}");
+    }
+}
