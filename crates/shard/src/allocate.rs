@@ -18,6 +18,8 @@ use ringlane_types::time::Instant;
 const LARGER_CLASSES: u8 = 12;
 /// Shards with at least this many pages keep a reserve.
 pub(super) const RESERVE_FROM_PAGES: u32 = 64;
+/// Blocks of removed collections that are freed when a chunk is needed.
+const REMOVED_BLOCKS: u32 = 32;
 /// Number of pages examined to find the cheapest.
 const CANDIDATE_PAGES: u32 = 64;
 
@@ -125,7 +127,7 @@ impl Shard {
         for span in &spans {
             item::write_piece(self.slab.memory_mut(), piece_at(span), head);
         }
-        Some((head, self.chains.insert(Chain { spans }) as u32))
+        Some((head, self.chains.insert(Chain { spans, collection: None }) as u32))
     }
 
     /// Allocates and holds pieces until `bytes` bytes fit. False without memory.
@@ -152,6 +154,9 @@ impl Shard {
             for span in &chain.spans {
                 self.slab.free(piece_at(span));
             }
+            if let Some(collection) = chain.collection {
+                return self.free_collection(item, collection);
+            }
         }
         self.slab.free(item);
     }
@@ -173,6 +178,8 @@ impl Shard {
         loop {
             if self.slab.pages_free() > self.reserve_pages {
                 self.slab.assign(class);
+            } else if self.has_removed() && self.free_removed(&mut { REMOVED_BLOCKS }) {
+                // Nothing is evicted for what is free soon.
             } else if self.evict_from(class, now) {
                 // The victim's chunk may be in another class: the next round tries again.
                 self.balance(class, now);
@@ -343,11 +350,12 @@ impl Shard {
         if !self.policy.evicts() {
             return false;
         }
+        self.free_removed(&mut { u32::MAX });
         // A page being drained is closest to being free.
         if let Some(drain) = self.drain.take()
             && self.slab.page(drain.page).draining
         {
-            if self.slab.page(drain.page).held == 0 {
+            if self.slab.page(drain.page).held == 0 && !self.has_blocks_at_work(drain.page) {
                 self.empty_page(drain.page, now);
                 return true;
             }
@@ -371,6 +379,8 @@ impl Shard {
                 self.view(now).chunk_state(chunk)
             {
                 self.evict(&head, now);
+                // The blocks of a large collection would be freed later.
+                self.free_removed(&mut { u32::MAX });
             }
             if self.slab.page_class(page) >= CLASS_INDEX {
                 self.counters.slabs_moved += 1;
@@ -378,6 +388,17 @@ impl Shard {
             }
         }
         unreachable!("a page that holds nothing that must stay becomes empty");
+    }
+
+    /// Whether a page has blocks of the collection that a command works on. They are too many to be held.
+    fn has_blocks_at_work(&self, page: u32) -> bool {
+        let memory = self.slab.memory();
+        let is_at_work = |chunk| {
+            item::kind(memory, chunk) == item::Kind::Piece
+                && [ItemRef(0), self.guard].contains(&item::piece_head(memory, chunk))
+        };
+        (self.collections.is_working || !self.chains.is_empty())
+            && (0..self.slab.page(page).fresh).any(|chunk| is_at_work(self.slab.chunk(page, chunk)))
     }
 
     /// Among some pages, the one whose removal costs the fewest items.
@@ -393,6 +414,9 @@ impl Shard {
                 continue;
             }
             if best.is_none_or(|(used, _)| page.used < used) {
+                if self.has_blocks_at_work(number) {
+                    continue;
+                }
                 best = Some((page.used, number));
             }
             looked_at += 1;

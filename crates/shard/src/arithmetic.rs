@@ -3,6 +3,7 @@
 use super::Shard;
 use super::item::{self, BINARY_KEY, FETCHED, Head, STALE, WON};
 use super::store::{Content, Put};
+use ringlane_types::ValueType;
 use ringlane_types::request::{Arithmetic, Number, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -19,15 +20,12 @@ impl Shard {
         let Ok((entry, head)) = self.find_settled(request, now) else {
             return match arithmetic.create {
                 Some((value, deadline)) => self.create(request, arithmetic, value, deadline, now),
-                None => {
-                    match arithmetic.decrement {
-                        true => self.counters.decr_misses += 1,
-                        false => self.counters.incr_misses += 1,
-                    }
-                    Response::NotFound
-                }
+                None => self.miss_number(arithmetic),
             };
         };
+        if self.type_of(&head) != ValueType::String {
+            return Response::WrongType;
+        }
         let Value::Whole(text) = self.value_of(&head) else { return Response::NonNumeric };
         if text.is_empty() {
             return Response::NonNumeric;
@@ -84,6 +82,14 @@ impl Shard {
             created: false,
             binary_key: at.has(BINARY_KEY),
         })
+    }
+
+    fn miss_number(&mut self, arithmetic: &Arithmetic) -> Response<'static> {
+        match arithmetic.decrement {
+            true => self.counters.decr_misses += 1,
+            false => self.counters.incr_misses += 1,
+        }
+        Response::NotFound
     }
 
     /// Computes the new number, and counts that.

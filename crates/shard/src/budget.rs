@@ -3,6 +3,7 @@
 use super::*;
 use crate::Eviction;
 use ringlane_types::hash::HashSecret;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::{Get, Store};
 use std::rc::Rc;
 use std::time::Duration;
@@ -92,7 +93,6 @@ fn expired_items_are_reclaimed_within_a_second_by_bounded_steps() {
     let gauges = shard.gauges();
     assert_eq!((gauges.items, gauges.chunk_bytes, gauges.slab_bytes), (0, 0, 0));
     assert_eq!(shard.counters().reclaimed, ITEMS as u64);
-    assert_eq!(shard.next_deadline(), None);
     shard.check_invariants();
     assert!(!shard.maintain(now, 10));
 }
@@ -119,7 +119,7 @@ fn a_flush_is_reclaimed_by_bounded_steps() {
     for number in 0..50_000 {
         set(&mut shard, &key(number, 20), b"v", Deadline::NEVER, START);
     }
-    shard.flush_all(START, START);
+    shard.flush(Databases::ALL);
     assert_eq!(shard.gauges().items, 0);
     let mut steps = 0;
     while shard.maintain(START, 500) {
@@ -167,7 +167,7 @@ fn follow(shard: &mut Shard, round: usize, value_bytes: usize, turns: u64, now: 
     let gauges = shard.gauges();
     assert!(gauges.pages_used <= gauges.pages_max);
     let (mut kept, mut cursor) = (0, ScanCursor::default());
-    while shard.scan(&mut cursor, 1000, *now, |hit| {
+    while shard.scan(Database::FIRST, &mut cursor, 1000, *now, |hit| {
         if hit.value.len() == value_bytes {
             kept += hit.item_bytes as u64;
         }

@@ -10,12 +10,15 @@
 //! Refused: a callback at each change, which would run in the middle of an operation, and a copy of
 //! each operation, which says nothing of evictions and must be computed again by every listener.
 
+use std::mem;
+
 use super::item::Head;
 use super::removal::RemovalReason;
 use super::{Shard, StoredRecord};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
-use ringlane_types::request::{Operation, Request};
+use ringlane_types::key_event::{KeyChange, KeyEvent};
+use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Why a record changed.
@@ -42,6 +45,10 @@ pub enum ShardChange<'s> {
         record: Option<StoredRecord<'s>>,
         /// Why it changed.
         cause: Cause,
+        /// What clients may be told of it; `None` of changes that only the server knows.
+        change: Option<KeyChange>,
+        /// The client that has changed it, see [`Shard::sign_changes`]; 0 if that is not known.
+        author: u64,
     },
     /// Everything that was stored is gone.
     Flush {
@@ -50,7 +57,12 @@ pub enum ShardChange<'s> {
         /// Only up to this version, if the shard has replicas.
         version: Option<u64>,
     },
+    /// More than could be noted: any record may have changed.
+    Unknown,
 }
+
+/// Keys that are noted until somebody takes them, in bytes: more than a turn changes.
+const NOTED_BYTES_MAX: usize = 4 << 20;
 
 /// What has changed since it was last asked for.
 #[derive(Default)]
@@ -58,11 +70,42 @@ pub(super) struct Feed {
     noted: Vec<Noted>,
     /// The keys of `noted`, one after another.
     keys: Vec<u8>,
+    /// The last one, if it is still to be seen what has become of its record.
+    unsettled: Option<Unsettled>,
+    /// There was no room for all.
+    is_incomplete: bool,
+}
+
+/// Where a key stands in `noted` and in `keys`.
+#[derive(Clone, Copy)]
+struct Unsettled {
+    at: usize,
+    key_at: usize,
+    /// When it was noted.
+    now: Instant,
 }
 
 enum Noted {
-    Key { hash: KeyHash, bytes: usize, cause: Cause, before: Option<Facts> },
+    Key { hash: KeyHash, bytes: usize, cause: Cause, author: u64, becomes: Becomes },
     Flush { databases: Databases, version: Option<u64> },
+}
+
+/// What becomes of a record.
+#[derive(Clone, Copy)]
+enum Becomes {
+    /// It is gone, which may have a name.
+    Gone(Option<KeyEvent>),
+    /// It is changed by something of this name, perhaps.
+    Changed { event: KeyEvent, before: Facts, after: Facts, terms: Terms },
+}
+
+/// What is known of a change from the request.
+#[derive(Clone, Copy)]
+struct Terms {
+    /// It names the item's version, which may stay the same though the value changes.
+    names_version: bool,
+    /// It names a deadline for the value.
+    names_deadline: bool,
 }
 
 /// What differs between two records of a key: version, deadline and marks.
@@ -74,22 +117,75 @@ fn facts(record: Option<StoredRecord<'_>>) -> Facts {
     })
 }
 
+impl Terms {
+    fn of(operation: &Operation<'_>) -> Self {
+        let names_version = match operation {
+            Operation::Store(store) => store.cas.is_some(),
+            Operation::Delete(delete) => delete.cas.is_some() || delete.empty.is_some(),
+            Operation::Arithmetic(arithmetic) => arithmetic.cas.is_some(),
+            _ => false,
+        };
+        let joins = |mode| matches!(mode, StoreMode::Append | StoreMode::Prepend);
+        let names_deadline = matches!(operation, Operation::Store(store) if !joins(store.mode));
+        Self { names_version, names_deadline }
+    }
+}
+
+impl Becomes {
+    /// Whether a record has changed, and what clients may be told of it.
+    fn outcome(self) -> (bool, Option<KeyChange>) {
+        let (event, before, after, terms) = match self {
+            Becomes::Gone(event) => return (true, event.map(KeyChange::only)),
+            Becomes::Changed { event, before, after, terms } => (event, before, after, terms),
+        };
+        let has_changed = before != after || terms.names_version;
+        let is_new = before.1.is_none();
+        let change = match after.1 {
+            None if is_new => None,
+            None => Some(KeyChange::only(event.without_value())),
+            Some((deadline, _)) => {
+                let has_other = before.1.is_some_and(|(before, _)| before != deadline);
+                let is_value = is_new || before.0 != after.0 || terms.names_version;
+                if is_value && event != KeyEvent::Expire {
+                    let is_set = is_new || has_other || terms.names_deadline;
+                    let sets_deadline = is_set && deadline != Deadline::NEVER;
+                    Some(KeyChange { event, is_new, sets_deadline })
+                } else if deadline == Deadline::NEVER {
+                    has_other.then_some(KeyChange::only(KeyEvent::Persist))
+                } else {
+                    (has_other || is_value).then_some(KeyChange::only(KeyEvent::Expire))
+                }
+            }
+        };
+        (has_changed, change.filter(|_| has_changed))
+    }
+}
+
 impl Feed {
-    fn note(&mut self, key: &[u8], hash: KeyHash, cause: Cause, before: Option<Facts>) {
+    /// Notes a key. False if there is no room.
+    fn note(&mut self, key: &[u8], hash: KeyHash, cause: Cause, becomes: Becomes) -> bool {
+        if self.keys.len() + key.len() > NOTED_BYTES_MAX {
+            self.is_incomplete = true;
+            return false;
+        }
         self.keys.extend_from_slice(key);
-        self.noted.push(Noted::Key { hash, bytes: key.len(), cause, before });
+        self.noted.push(Noted::Key { hash, bytes: key.len(), cause, author: 0, becomes });
+        true
     }
 }
 
 impl Shard {
-    /// Starts to note changes, for somebody who takes them after each call, or stops.
+    /// Starts to note changes, for somebody who takes them after each call or turn, or stops.
     pub fn follow_changes(&mut self, follow: bool) {
-        self.feed = follow.then(Box::default);
-        self.work_due_at = 0;
+        if follow != self.is_followed() {
+            self.feed = follow.then(Box::default);
+        }
+        self.has_work = true;
     }
 
     /// Shows the changes since the last time, in order, and forgets them.
     pub fn take_changes(&mut self, now: Instant, mut show: impl FnMut(ShardChange<'_>)) {
+        self.settle_changes();
         let Some(mut feed) = self.feed.take() else { return };
         let mut keys = &feed.keys[..];
         for noted in &feed.noted {
@@ -97,46 +193,110 @@ impl Shard {
                 Noted::Flush { databases, version } => {
                     show(ShardChange::Flush { databases, version })
                 }
-                Noted::Key { hash, bytes, cause, before } => {
+                Noted::Key { hash, bytes, cause, author, becomes } => {
                     let (key, rest) = keys.split_at(bytes);
                     keys = rest;
-                    let record = self.record(key, hash, now);
-                    if before != Some(facts(record)) {
+                    let (has_changed, change) = becomes.outcome();
+                    if has_changed {
+                        let record = self.record(key, hash, now);
                         let key = Key { database: hash.database(), bytes: key };
-                        show(ShardChange::Record { key, record, cause });
+                        show(ShardChange::Record { key, record, cause, change, author });
                     }
                 }
             }
+        }
+        if mem::take(&mut feed.is_incomplete) {
+            show(ShardChange::Unknown);
         }
         feed.noted.clear();
         feed.keys.clear();
         self.feed = Some(feed);
     }
 
+    /// How many changes have been noted and not been taken.
+    #[inline]
+    pub fn changes_noted(&self) -> usize {
+        self.feed.as_ref().map_or(0, |feed| feed.noted.len())
+    }
+
+    /// Notes which client has asked for what was noted behind the first `from` changes. Evictions and
+    /// expired items are nobody's.
+    pub fn sign_changes(&mut self, from: usize, client: u64) {
+        for noted in self.feed.iter_mut().flat_map(|feed| &mut feed.noted[from..]) {
+            if let Noted::Key { cause: Cause::Client, author, .. } = noted {
+                *author = client;
+            }
+        }
+    }
+
+    /// Whether somebody follows the changes.
+    #[inline]
+    pub fn is_followed(&self) -> bool {
+        self.feed.is_some()
+    }
+
+    /// Calls what was noted behind the first `from` changes by another name: it is part of something greater.
+    pub fn name_changes(&mut self, from: usize, name: KeyEvent) {
+        for noted in self.feed.iter_mut().flat_map(|feed| &mut feed.noted[from..]) {
+            if let Noted::Key { becomes: Becomes::Changed { event, .. }, .. } = noted {
+                *event = name;
+            }
+        }
+    }
+
+    /// Looks at what the last request has made of its record, before anything else can change it.
+    pub(super) fn settle_changes(&mut self) {
+        let Some(mut feed) = self.feed.take() else { return };
+        if let Some(Unsettled { at, key_at, now }) = feed.unsettled.take()
+            && let Noted::Key { hash, bytes, becomes, .. } = &mut feed.noted[at]
+            && let Becomes::Changed { after, .. } = becomes
+        {
+            *after = facts(self.record(&feed.keys[key_at..key_at + *bytes], *hash, now));
+        }
+        self.feed = Some(feed);
+    }
+
     /// Notes the key of a request that may change its record.
     pub(super) fn note_request(&mut self, request: &Request<'_>, now: Instant) {
-        if self.feed.is_none() || !request.operation.may_change() {
-            return;
-        }
-        // A client that chooses the token may choose the one there is.
-        let names_token = match &request.operation {
-            Operation::Store(store) => store.cas.is_some(),
-            Operation::Delete(delete) => delete.cas.is_some() || delete.empty.is_some(),
-            Operation::Arithmetic(arithmetic) => arithmetic.cas.is_some(),
-            _ => false,
-        };
-        let before = facts(self.record(request.key, request.hash, now));
-        if let Some(feed) = &mut self.feed {
-            let before = (!names_token).then_some(before);
-            feed.note(request.key, request.hash, Cause::Client, before);
+        if self.feed.is_some() && request.operation.may_change() {
+            let (event, terms) = (KeyEvent::of(&request.operation), Terms::of(&request.operation));
+            self.note_change((request.key, request.hash), Cause::Client, event, terms, now);
         }
     }
 
     /// Notes the key of a record that another replica sent.
     #[inline]
-    pub(super) fn note_replica(&mut self, key: &[u8], hash: KeyHash) {
+    pub(super) fn note_replica(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
+        if self.feed.is_some() {
+            let terms = Terms { names_version: false, names_deadline: true };
+            self.note_change((key, hash), Cause::Replica, KeyEvent::Set, terms, now);
+        }
+    }
+
+    /// Notes that a replica gives up a record, of which clients need not know.
+    pub(super) fn note_dropped(&mut self, key: &[u8], hash: KeyHash) {
+        self.settle_changes();
         if let Some(feed) = &mut self.feed {
-            feed.note(key, hash, Cause::Replica, None);
+            feed.note(key, hash, Cause::Replica, Becomes::Gone(None));
+        }
+    }
+
+    fn note_change(
+        &mut self,
+        (key, hash): (&[u8], KeyHash),
+        cause: Cause,
+        event: KeyEvent,
+        terms: Terms,
+        now: Instant,
+    ) {
+        self.settle_changes();
+        let before = facts(self.record(key, hash, now));
+        if let Some(feed) = &mut self.feed {
+            let becomes = Becomes::Changed { event, before, after: before, terms };
+            let (at, key_at) = (feed.noted.len(), feed.keys.len());
+            if feed.note(key, hash, cause, becomes) {
+                feed.unsettled = Some(Unsettled { at, key_at, now });
+            }
         }
     }
 
@@ -144,16 +304,16 @@ impl Shard {
     #[cold]
     #[inline(never)]
     pub(super) fn note_removal(&mut self, head: &Head, reason: RemovalReason) {
-        let cause = match reason {
-            RemovalReason::Evicted => Cause::Eviction,
-            RemovalReason::Expired => Cause::Expiry,
+        let (cause, event) = match reason {
+            RemovalReason::Evicted => (Cause::Eviction, KeyEvent::Evicted),
+            RemovalReason::Expired => (Cause::Expiry, KeyEvent::Expired),
             // Part of a request, or of a flush that is noted as a whole.
             RemovalReason::Removed | RemovalReason::Flushed => return,
         };
         let memory = self.slab.memory();
         let hash = head.hash(memory, &self.hash_secret);
         if let Some(feed) = &mut self.feed {
-            feed.note(head.key(memory), hash, cause, None);
+            feed.note(head.key(memory), hash, cause, Becomes::Gone(Some(event)));
         }
     }
 
@@ -235,7 +395,7 @@ mod tests {
         fn listen(&mut self) {
             let (told, causes) = (&mut self.told, &mut self.causes);
             self.shard.take_changes(self.now, |change| match change {
-                ShardChange::Record { key, record, cause } => {
+                ShardChange::Record { key, record, cause, .. } => {
                     let name = ["client", "replica", "expiry", "eviction"][cause as usize];
                     *causes.entry(name).or_default() += 1;
                     match known(record) {
@@ -248,6 +408,7 @@ mod tests {
                     let goes = |of: u64| version.is_none_or(|version| of <= version);
                     told.retain(|key, item| !databases.contains(key.database) || !goes(item.0));
                 }
+                ShardChange::Unknown => panic!("it is asked often enough"),
             });
         }
 
@@ -299,7 +460,7 @@ mod tests {
         fn flush(&mut self, databases: Databases) {
             match self.next_version() {
                 Some(version) => self.shard.flush_records(databases, version),
-                None => self.shard.flush(databases, self.now, self.now),
+                None => self.shard.flush(databases),
             }
         }
 

@@ -23,6 +23,7 @@ impl Shard {
             self.guard == ItemRef(0) && self.deferred_free.is_none(),
             "nothing is being worked on"
         );
+        self.free_removed(&mut { u32::MAX });
         if let Some(drain) = self.drain.take()
             && self.slab.page(drain.page).draining
         {
@@ -97,6 +98,7 @@ mod tests {
     use super::*;
     use crate::{Eviction, ShardConfig};
     use ringlane_types::hash::HashSecret;
+    use ringlane_types::key::Databases;
     use ringlane_types::request::{Body, Get, Operation, Request, Response, Store};
     use ringlane_types::time::{Deadline, Instant};
 
@@ -175,7 +177,7 @@ mod tests {
             shard.unpin(item);
         }
         shard.check_invariants();
-        shard.flush_all(NOW, NOW);
+        shard.flush(Databases::ALL);
         while shard.maintain(NOW, 1000) {}
         assert_eq!(shard.gauges().chunk_bytes, 0);
     }
@@ -190,7 +192,7 @@ mod tests {
             set(&mut shard, &format!("round {round}"), b"v", Deadline::NEVER);
             // Never met by a look-up, so that the epoch stays in use.
             set(&mut shard, &format!("left {round}"), b"v", Deadline::NEVER);
-            shard.flush_all(NOW, NOW);
+            shard.flush(Databases::ALL);
             assert_eq!(shard.gauges().items, 0);
             for key in ["key 7".into(), format!("round {round}"), format!("round {}", round / 2)] {
                 assert!(find(&mut shard, &key).is_none(), "{key} after {round}");

@@ -154,8 +154,9 @@ impl Shard {
             if front {
                 let end = value_at + shape.value_bytes;
                 memory.copy_within(value_at..end, value_at + content.len());
+                self.count_copied(shape.value_bytes);
             }
-            item::set_value_bytes(memory, old.item, value_bytes);
+            item::set_value_bytes(self.slab.memory_mut(), old.item, value_bytes);
             self.fill(old.item, if front { 0 } else { shape.value_bytes }, content);
         }
         let accessed = self.access_time_used(old, now);

@@ -69,7 +69,7 @@ impl Shard {
             true => pieces.splice(0..0, staged).for_each(drop),
             false => pieces.extend(staged),
         }
-        let chain = self.chains.insert(Chain { spans: pieces }) as u32;
+        let chain = self.chains.insert(Chain { spans: pieces, collection: None }) as u32;
         self.adopt_pieces(chain, head);
         Some(chain)
     }
@@ -101,7 +101,10 @@ impl Shard {
         if instead_of_edge {
             let (at, start) = (pieces[0].offset as usize, edge.offset as usize);
             let edge_at = if front { at + content.len() } else { at };
-            self.slab.memory_mut().copy_within(start..start + edge.bytes as usize, edge_at);
+            if edge_at != start {
+                self.slab.memory_mut().copy_within(start..start + edge.bytes as usize, edge_at);
+                self.count_copied(edge.bytes as usize);
+            }
             let content_at = if front { at } else { at + edge.bytes as usize };
             let place = Span { offset: content_at as u64, bytes: content.len() as u32 };
             self.copy_content(content, &[place]);
@@ -172,6 +175,7 @@ mod tests {
     use super::*;
     use crate::{Eviction, ShardConfig};
     use ringlane_types::hash::HashSecret;
+    use ringlane_types::key::Databases;
     use ringlane_types::request::{Body, Get, Operation, Request, Response, Store, StoreMode};
     use ringlane_types::time::Deadline;
 
@@ -314,7 +318,7 @@ mod tests {
         assert!(still == before, "the client reads what it asked for");
         bench.shard.unpin(item);
         bench.check();
-        bench.shard.flush_all(NOW, NOW);
+        bench.shard.flush(Databases::ALL);
         while bench.shard.maintain(NOW, 1000) {}
         bench.shard.check_invariants();
         assert_eq!(bench.shard.gauges().chunk_bytes, 0);

@@ -1,4 +1,4 @@
-//! flush_all: everything stored before a given time becomes a miss at once.
+//! flush_all: everything that is stored becomes a miss at once.
 //!
 //! Each item carries the *epoch* in which it was stored, four bits beside its value's length, and a
 //! flush starts a new epoch and condemns all others for the databases that it covers. What it does
@@ -24,7 +24,6 @@ use super::item::{self, Head, Kind};
 use super::removal::RemovalReason;
 use super::slab::CLASS_INDEX;
 use ringlane_types::key::{Database, Databases};
-use ringlane_types::time::Instant;
 
 const EPOCHS: usize = 16;
 const DATABASES: usize = Database::COUNT_MAX;
@@ -46,8 +45,6 @@ pub(super) struct Flush {
     /// What is below this version may be flushed even in the epoch of live items: no epoch was left
     /// at the last flush. Otherwise 0, and always if clients may choose versions.
     pub(super) floor: u64,
-    /// When the pending flush of each database takes effect.
-    pub(super) at: [Option<Instant>; DATABASES],
     /// There may be items of past epochs.
     sweeps: bool,
     /// The next page and chunk of the sweep.
@@ -65,7 +62,6 @@ impl Flush {
             suspect: [0; DATABASES],
             upto: [0; DATABASES],
             floor: 0,
-            at: [None; DATABASES],
             sweeps: false,
             page: 0,
             chunk: 0,
@@ -136,9 +132,9 @@ impl Flush {
 
     /// Resets the state of an emptied shard.
     pub(super) fn forget_all(&mut self) {
-        let (step, upto, at) = (self.step, self.upto, self.at);
+        let (step, upto) = (self.step, self.upto);
         let condemned = [if step > 1 { !3 } else { 0 }; DATABASES];
-        *self = Self { step, upto, at, condemned, ..Self::new() };
+        *self = Self { step, upto, condemned, ..Self::new() };
     }
 
     /// Adds an item of the current epoch.
@@ -211,39 +207,11 @@ impl Flush {
 }
 
 impl Shard {
-    /// Makes everything stored before `at` a miss from that time on; at once if `at` is not in the
-    /// future.
-    pub fn flush_all(&mut self, at: Instant, now: Instant) {
-        self.flush(Databases::ALL, at, now);
-    }
-
-    /// The same for some databases. Each has one pending flush: a new one replaces it.
-    pub fn flush(&mut self, databases: Databases, at: Instant, now: Instant) {
-        self.run_work_if_due(now);
-        let pending = (at > now).then_some(at);
-        for database in databases.iter() {
-            self.flush.at[database.index()] = pending;
-        }
-        if pending.is_none() {
-            self.note_flush(databases, None);
-            self.start_flush(databases, true);
-        }
-        self.work_due_at = self.next_work();
-    }
-
-    /// When the next pending flush takes effect.
-    pub(super) fn next_flush(&self) -> Option<Instant> {
-        self.flush.at.iter().flatten().min().copied()
-    }
-
-    /// Starts the flushes that are due.
-    pub(super) fn start_due_flushes(&mut self, now: Instant) {
-        for database in Database::all() {
-            if self.flush.at[database.index()].take_if(|at| *at <= now).is_some() {
-                self.note_flush(Databases::only(database), None);
-                self.start_flush(Databases::only(database), true);
-            }
-        }
+    /// Makes everything that is stored in `databases` a miss.
+    pub fn flush(&mut self, databases: Databases) {
+        self.run_deferred_free();
+        self.note_flush(databases, None);
+        self.start_flush(databases, true);
     }
 
     /// Starts a new epoch. Items of past ones in `databases` are dead, or with `condemns` false those

@@ -6,7 +6,8 @@
 use super::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
 use super::store::{Content, Put};
 use super::{Entry, Shard};
-use ringlane_functions::{CallContext, Change, Item, Scratch, run};
+use ringlane_functions::{CallContext, Change, Item, new_value, range_answer_bytes, run};
+use ringlane_types::ValueType;
 use ringlane_types::call::{Call, Function};
 use ringlane_types::command::Access;
 use ringlane_types::data::Data;
@@ -14,11 +15,11 @@ use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
 /// Capacity that the buffers for answers and values may retain between calls.
-const SCRATCH_BYTES_KEPT: usize = 64 << 10;
+pub(super) const SCRATCH_BYTES_KEPT: usize = 64 << 10;
 
 /// Bytes read, and bytes of a new value, that count like an item that is moved. The memory of a new value
 /// is touched for the first time, twice.
-const READ_BYTES_PER_WORK: usize = 4 << 10;
+const READ_BYTES_PER_WORK: usize = 1 << 10;
 const NEW_BYTES_PER_WORK: usize = 512;
 
 impl Shard {
@@ -30,12 +31,26 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
+        if call.function.value_type() != ValueType::String {
+            return self.call_collection(request, call, now);
+        }
+        match call.function {
+            Function::CopyOut => return self.copy_out(request, now),
+            Function::CopyIn => return self.copy_in(request, call, now),
+            _ => {}
+        }
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
         if !reads && !self.make_index_room(request.hash, now) {
             return Response::OutOfMemory;
         }
         let found = self.find_settled(request, now).ok();
+        if let Some((_, head)) = &found
+            && self.type_of(head) != ValueType::String
+            && !takes_any_type(call)
+        {
+            return Response::WrongType;
+        }
         let value_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.slab.memory()));
         if call.function.returns_value() && value_bytes > call.allowance.0 as usize {
             let (_, head) = found.expect("it has a value");
@@ -44,8 +59,16 @@ impl Shard {
         if call.function == Function::GetDel {
             return self.get_del(request, found, now);
         }
+        if call.function == Function::GetRange {
+            // Nothing is copied in vain.
+            let bytes = range_answer_bytes(call.arguments, value_bytes);
+            if bytes > call.allowance.0 as usize {
+                return Response::OverAllowance { value_bytes: bytes as u32, request: &[] };
+            }
+        }
         let mut scratch = std::mem::take(&mut self.scratch);
         let item = found.map(|(_, head)| Item {
+            value_type: self.type_of(&head),
             value: self.value_of(&head),
             flags: head.flags(self.slab.memory()),
             deadline: self.deadline_of(&head),
@@ -58,14 +81,15 @@ impl Shard {
             Function::BitCount | Function::BitPos | Function::Digest | Function::DelIfEq
         );
         let read_bytes = if reads_all { value_bytes } else { scratch.answer.len() };
-        let work = read_bytes / READ_BYTES_PER_WORK + scratch.value.len() / NEW_BYTES_PER_WORK;
+        let new = new_value(call, &scratch);
+        let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
         self.work = self.work.wrapping_add(work as u32);
         if let Some((_, head)) = &found
             && !matches!(change, Change::Replace { .. } | Change::Remove)
         {
             self.use_item(head, now);
         }
-        let fits = self.apply(request, found, change, &scratch, now);
+        let fits = self.apply(request, found, change, new, now);
         self.scratch = scratch;
         self.scratch.value.shrink_to(SCRATCH_BYTES_KEPT);
         self.scratch.answer.shrink_to(SCRATCH_BYTES_KEPT);
@@ -86,7 +110,7 @@ impl Shard {
         request: &Request<'_>,
         found: Option<(Entry, Head)>,
         change: Change,
-        scratch: &Scratch,
+        new: &[u8],
         now: Instant,
     ) -> bool {
         match (change, found) {
@@ -101,14 +125,17 @@ impl Shard {
             }
             (Change::Overwrite { at }, Some((_, head))) if !self.is_pinned(head.item) => {
                 let version = self.take_cas();
-                self.write_value(head.item, at, &scratch.value);
+                self.write_value(head.item, at, new);
                 item::set_version(self.slab.memory_mut(), head.item, version);
             }
             (Change::Overwrite { at }, found) => {
                 // It is being sent: the new value gets memory of its own.
                 let (_, head) = found.expect("a part of it is overwritten");
                 let mut value = self.value_of(&head).to_vec();
-                value[at..at + scratch.value.len()].copy_from_slice(&scratch.value);
+                value[at..at + new.len()].copy_from_slice(new);
+                // Copied twice, and touched for the first time.
+                let work = 2 * value.len() / NEW_BYTES_PER_WORK;
+                self.work = self.work.wrapping_add(work as u32);
                 let put = Put {
                     database: request.database(),
                     flags: head.flags(self.slab.memory()),
@@ -126,7 +153,7 @@ impl Shard {
             (Change::Replace { flags, deadline }, found) => {
                 let version = self.take_cas();
                 let deadline = self.rounded_deadline(deadline, version);
-                let content = Content::Bytes(&scratch.value);
+                let content = Content::Bytes(new);
                 let database = request.database();
                 let put = Put { database, flags, deadline, marks: 0, version, content };
                 return self.put_over(request, found, &put, false, now).is_some();
@@ -151,5 +178,16 @@ impl Shard {
         self.class_counters[self.slab.class_of(head.item) as usize].delete_hits += 1;
         self.send_to_limbo(request.hash, &head, now);
         Response::Hit(self.hit(&head, now))
+    }
+}
+
+/// Whether a function is for keys whatever their values are. SET is, unless it looks at the old one.
+fn takes_any_type(call: &Call<'_>) -> bool {
+    match call.function {
+        Function::Expire | Function::Persist | Function::Object => true,
+        Function::Set => !{ call.arguments }.skip(1).any(|option| {
+            option.eq_ignore_ascii_case(b"GET") || option.eq_ignore_ascii_case(b"IFEQ")
+        }),
+        _ => false,
     }
 }

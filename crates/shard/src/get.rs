@@ -4,6 +4,7 @@ use super::eviction::frequency;
 use super::item::{self, FETCHED, HAS_TTL, Head, LARGE, NO_CHAIN, STALE, WON};
 use super::store::{Content, Put};
 use super::{Absent, Shard};
+use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Get, Marks, Purpose, Request, Response, Value, Vivify};
 use ringlane_types::time::{Deadline, Instant};
@@ -58,6 +59,9 @@ impl Shard {
         head: &Head,
         now: Instant,
     ) -> Response<'_> {
+        if !get.omits_value && self.type_of(head) != ValueType::String {
+            return Response::WrongType;
+        }
         if head.value_bytes(self.slab.memory()) > get.allowance.0 as usize {
             return self.over_allowance(head);
         }
@@ -341,6 +345,8 @@ impl Shard {
         let behind = from + item::HEADER_BYTES..from + shape.chunk_bytes();
         memory.copy_within(behind, to + item::HEADER_BYTES + item::TTL_BYTES);
         memory.copy_within(from..from + item::HEADER_BYTES, to);
+        self.count_copied(shape.chunk_bytes());
+        let memory = self.slab.memory_mut();
         item::set_marks(memory, new, head.marks | HAS_TTL);
         item::set_previous(memory, new, 0);
         item::set_next(memory, new, 0);

@@ -1,9 +1,8 @@
 //! Invariants between any two calls. Slow: for tests, the model and the simulation.
 
-use super::Shard;
 use super::item::{self, HAS_TTL, Head, Kind};
-use super::piece_at;
 use super::slab::CLASS_INDEX;
+use super::{Chain, Shard, piece_at};
 use ringlane_types::request::ItemRef;
 use std::collections::{HashMap, HashSet};
 
@@ -67,11 +66,12 @@ impl Shard {
     fn check_chain(&self, head: &Head, pieces: &mut HashSet<ItemRef>) {
         let memory = self.slab.memory();
         let Some(chain) = head.chain(memory) else { return };
-        let spans = &self.chains[chain as usize].spans;
-        let bytes: usize = spans.iter().map(|span| span.bytes as usize).sum();
+        let Chain { spans, collection } = &self.chains[chain as usize];
+        let mut bytes: usize = spans.iter().map(|span| span.bytes as usize).sum();
+        bytes += collection.as_ref().map_or(0, |collection| collection.bytes());
         assert_eq!(bytes, head.value_bytes(memory), "pieces make up the value");
-        for span in spans {
-            let piece = piece_at(span);
+        let blocks = collection.iter().flat_map(|collection| collection.blocks());
+        for piece in spans.iter().map(piece_at).chain(blocks.map(|block| ItemRef(block.0))) {
             assert_eq!(item::kind(memory, piece), Kind::Piece);
             assert_eq!(item::piece_head(memory, piece), head.item, "a piece knows its item");
             assert!(pieces.insert(piece), "a piece belongs to one item");
@@ -81,6 +81,7 @@ impl Shard {
     /// Accounts for every chunk in use.
     fn check_chunks(&self, indexed: &HashSet<ItemRef>, pieces: &mut HashSet<ItemRef>) {
         let memory = self.slab.memory();
+        pieces.extend(self.collections.removed_chunks());
         let mut staged_bytes = 0;
         let mut chunks = Vec::new();
         for page in 0..self.slab.page_count() {

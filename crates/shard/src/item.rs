@@ -26,8 +26,9 @@
 //! Strings of the first database with keys up to 250 bytes have no EXTENDED block; everything else
 //! has one. No lookup compares databases: the tags of a key differ between them (see
 //! [`KeyHash`]), so an item whose tag and key match is the right one.
-//! Type 0 is a string. Reserved are 1 and 2 for lists, 3 and 4 for sets, 5 and 6 for hashes, 7 and 8
-//! for sorted sets, each first packed and then as a tree; and the spare byte for a change mark.
+//! The type is a [`ValueType`]; the spare byte is reserved for a change mark. Items of a type other than
+//! string also bear the mark for binary keys, so that a lookup sees by two marks which ones need a second
+//! look.
 //!
 //! `accessed` counts units of 8 ms and wraps after 397 days; an eviction policy that counts uses
 //! owns its lowest bits (see `eviction`). The header's key length determines the kind of chunk: 1 to
@@ -35,6 +36,7 @@
 //! chunk, [`KEY_STAGED`] a staged item, [`KEY_PIECE`] a piece of a chained value. All numbers are
 //! little-endian and need no alignment.
 
+use ringlane_types::ValueType;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Key, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::request::{ItemRef, Marks};
@@ -67,8 +69,10 @@ pub(super) const FETCHED: u8 = Marks::FETCHED_BIT;
 pub(super) const STALE: u8 = Marks::STALE_BIT;
 /// A reader has won the right to refresh it.
 pub(super) const WON: u8 = Marks::WON_BIT;
-/// Its key came base64-encoded.
+/// Its key came base64-encoded, or with [`EXTENDED`]: perhaps it is no string.
 pub(super) const BINARY_KEY: u8 = Marks::BINARY_KEY_BIT;
+/// The marks of an item whose EXTENDED block may name another type than string.
+const TYPED: u8 = EXTENDED | BINARY_KEY;
 
 /// Key length of an item whose true one is in its EXTENDED block: that of no request, so that a lookup
 /// of a short key never matches it.
@@ -240,6 +244,22 @@ impl Head {
     #[inline]
     pub(super) fn database(&self, memory: &[u8]) -> Database {
         if self.has(EXTENDED) { self.extended(memory).1 } else { Database::FIRST }
+    }
+
+    /// Whether its value may be of another type than string.
+    #[inline(always)]
+    pub(super) const fn is_typed(&self) -> bool {
+        self.marks & TYPED == TYPED
+    }
+
+    /// The type of its value.
+    pub(super) fn value_type(&self, memory: &[u8]) -> ValueType {
+        if !self.is_typed() {
+            return ValueType::String;
+        }
+        ValueType::from_bits(
+            (read_u32(memory, self.key_offset() - EXTENDED_BYTES) >> 20) as u8 & 0xf,
+        )
     }
 
     /// The hash of the key, computed anew.
@@ -430,6 +450,18 @@ pub(super) fn write_extended(memory: &mut [u8], key_at: usize, key: Key<'_>) {
     write_u32(memory, key_at - EXTENDED_BYTES, word);
 }
 
+/// Writes the EXTENDED block, which ends at `key_at`, of a value of any type under `key`.
+pub(super) fn write_typed(memory: &mut [u8], key_at: usize, key: Key<'_>, value_type: ValueType) {
+    let database = u32::from(key.database.number());
+    let word = key.len() as u32 | database << 16 | (value_type as u32) << 20;
+    write_u32(memory, key_at - EXTENDED_BYTES, word);
+}
+
+/// Changes the length of a chained value.
+pub(super) fn set_large_bytes(memory: &mut [u8], head: &Head, value_bytes: u32) {
+    write_u32(memory, head.large_at(), value_bytes);
+}
+
 /// Changes the length of a value that stays on its side of [`SHORT_VALUE_MAX`].
 pub(super) fn set_value_bytes(memory: &mut [u8], item: ItemRef, value_bytes: usize) {
     let head = Head::read(memory, item);
@@ -529,56 +561,4 @@ pub(super) fn piece_head(memory: &[u8], chunk: ItemRef) -> ItemRef {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_combination_of_extensions_reads_back() {
-        let long = [7; 300];
-        for bits in 0..64 {
-            let database = Database::from_bits(if bits & 16 != 0 { 9 } else { 0 });
-            let key = Key { database, bytes: if bits & 32 != 0 { &long } else { b"short" } };
-            let shape = Shape {
-                key_bytes: key.len(),
-                value_bytes: if bits & 4 != 0 { 5000 } else { 32 },
-                extensions: bits & 3 | extended_mark(database, key.len()),
-                chained: bits & 8 != 0,
-            };
-            let mut memory = vec![0xaa; 8192];
-            let item = ItemRef(3);
-            let (key_len, key_at) = (shape.key_len(), offset(item) + shape.key_offset());
-            shape.write(&mut memory, item, 77, 9, key_len, STALE | WON, 13, 0xdead, 42, 7);
-            if shape.has(EXTENDED) {
-                write_extended(&mut memory, key_at, key);
-            }
-            memory[key_at..key_at + key.len()].copy_from_slice(&key);
-            let head = Head::read(&memory, item);
-            assert_eq!((head.version, head.accessed), (77, 9));
-            assert_eq!(head.epoch(), 13);
-            set_epoch(&mut memory, item, 6);
-            assert_eq!(Head::read(&memory, item).epoch(), 6);
-            assert!(head.has(STALE) && head.has(WON) && !head.has(FETCHED));
-            assert_eq!(head.flags(&memory), if shape.has(HAS_FLAGS) { 0xdead } else { 0 });
-            if shape.has(HAS_TTL) {
-                assert_eq!(head.deadline_code(&memory), 42);
-                assert_eq!((previous(&memory, item), next(&memory, item)), (0, 0));
-            }
-            if shape.large() {
-                assert_eq!(head.chain(&memory), Some(7));
-            }
-            assert_eq!(head.full_key(&memory), key);
-            assert_eq!(Shape { chained: shape.chained, ..head.shape(&memory) }, shape);
-            assert!(kind(&memory, item) == Kind::Item && head.is_item());
-            assert_eq!(head.has_short_key(&memory, b"short"), bits & 32 == 0);
-            assert!(!head.has_short_key(&memory, &long[..253]));
-        }
-    }
-
-    #[test]
-    fn the_header_of_a_small_item_is_sixteen_bytes_and_twenty_eight_with_a_ttl() {
-        let shape = Shape { key_bytes: 20, value_bytes: 32, extensions: 0, chained: false };
-        assert_eq!(shape.item_bytes(), 20 + 32 + 16);
-        assert_eq!(shape.with_ttl().item_bytes(), 20 + 32 + 28);
-        assert_eq!(Shape { extensions: EXTENDED, ..shape }.item_bytes(), 20 + 32 + 20);
-    }
-}
+mod tests;

@@ -19,6 +19,7 @@ mod arithmetic;
 mod changes;
 mod classes;
 mod clear;
+mod collection;
 mod concat;
 mod concat_chained;
 mod config;
@@ -58,6 +59,7 @@ use std::time::Duration;
 
 use crate::prefetch::prefetch;
 use allocate::RESERVE_FROM_PAGES;
+use collection::Collections;
 use counters::Counters;
 use eviction::Policy;
 use flush::Flush;
@@ -65,6 +67,7 @@ use index::{Entry, Index};
 use item::{HAS_FLAGS, HAS_TTL, Head, Shape};
 use pages::Drain;
 use removal::RemovalReason;
+use ringlane_collections::Collection;
 use ringlane_functions::Scratch;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::item_fits;
@@ -86,9 +89,15 @@ pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 /// Bytes before the value part in a piece of a chained value.
 const PIECE_HEADER_BYTES: usize = 16;
 
+/// What the seed of collections is drawn for.
+const COLLECTION_SEED: u64 = 0xc011;
+
 /// The pieces of one chained value.
+#[derive(Default)]
 struct Chain {
     spans: Vec<Span>,
+    /// In their place: a large collection with its blocks.
+    collection: Option<Box<Collection>>,
 }
 
 /// The chunk a piece of a chained value lies in.
@@ -102,14 +111,14 @@ enum Absent {
     Missing,
     Expired,
     Flushed,
-    /// The item is of a past epoch, or has a long key: [`Shard::resolve`] looks closer.
+    /// The item is of a past epoch, has a long key or perhaps another type: [`Shard::resolve`] looks closer.
     Unresolved,
 }
 
 /// One core's items.
 pub struct Shard {
-    /// Unix milliseconds before which no work is due ahead of a request.
-    work_due_at: u64,
+    /// Something has to precede the next request: an item to free, or a change to note.
+    has_work: bool,
     slab: Slab,
     index: Index,
     wheel: TtlWheel,
@@ -131,6 +140,7 @@ pub struct Shard {
     guard: ItemRef,
     chains: ::slab::Slab<Chain>,
     pins: Pins,
+    collections: Collections,
     staged_bytes: u64,
     /// An item removed by the last request, whose answer may still refer to it.
     deferred_free: Option<ItemRef>,
@@ -145,7 +155,7 @@ pub struct Shard {
     /// How much of the memory is ready for a value that can wait.
     ready_bytes: usize,
     awaits_memory: bool,
-    /// Items evicted and chunks emptied so far; wraps.
+    /// Items evicted and chunks emptied so far, and what long values count as; wraps.
     work: u32,
     /// Pages kept free for classes that have none, and for the index.
     reserve_pages: u32,
@@ -177,7 +187,7 @@ impl Shard {
         let mut policy = Policy::new(config.eviction, class_count, hash_secret.seed(core.into()));
         let keeps_reserve = policy.evicts() && slab.page_count() >= RESERVE_FROM_PAGES;
         Shard {
-            work_due_at: u64::MAX,
+            has_work: false,
             index: Index::new(first, slab.page_bytes()),
             wheel: TtlWheel::new(),
             flush: Flush::new(),
@@ -193,6 +203,7 @@ impl Shard {
             guard: ItemRef(0),
             chains: ::slab::Slab::new(),
             pins: Pins::new(hash_secret.table_hasher()),
+            collections: Collections::new(hash_secret.seed(COLLECTION_SEED)),
             hash_secret,
             staged_bytes: 0,
             deferred_free: None,
@@ -218,7 +229,7 @@ impl Shard {
     /// Executes one operation at `now`, which never goes back.
     #[inline]
     pub fn execute(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        if now.as_millis() >= self.work_due_at {
+        if self.has_work {
             self.prepare(request, now);
         }
         match &request.operation {
@@ -265,39 +276,17 @@ impl Shard {
         self.class_counters.iter_mut().for_each(ClassCounters::reset);
     }
 
-    #[inline(always)]
-    fn run_work_if_due(&mut self, now: Instant) {
-        if now.as_millis() >= self.work_due_at {
-            self.run_due_work(now);
-        }
-    }
-
-    /// Does the work that must precede a request at `now`.
+    /// Does the work that must precede `request`.
     #[cold]
     #[inline(never)]
     fn prepare(&mut self, request: &Request<'_>, now: Instant) {
-        self.run_due_work(now);
-        self.note_request(request, now);
-    }
-
-    /// Does the work that must precede any operation at `now`: frees the item that the last answer
-    /// may have referred to, and starts a flush that is due.
-    #[cold]
-    fn run_due_work(&mut self, now: Instant) {
         self.run_deferred_free();
-        self.start_due_flushes(now);
-        self.work_due_at = self.next_work();
+        self.note_request(request, now);
+        // While changes are followed, each request may have some.
+        self.has_work = self.feed.is_some();
     }
 
-    /// Unix milliseconds before which no work is due ahead of a request: always some while changes are
-    /// followed.
-    fn next_work(&self) -> u64 {
-        match self.feed {
-            Some(_) => 0,
-            None => self.next_flush().map_or(u64::MAX, Instant::as_millis),
-        }
-    }
-
+    /// Frees the item that the last answer may have referred to.
     fn run_deferred_free(&mut self) {
         if let Some(item) = self.deferred_free.take() {
             let head = Head::read(self.slab.memory(), item);
@@ -321,7 +310,7 @@ impl Shard {
             let is_long = key.len() > MEMCACHED_KEY_BYTES_MAX;
             return Err(if is_long { Absent::Unresolved } else { Absent::Missing });
         };
-        if !self.flush.is_present(&head) {
+        if !self.flush.is_present(&head) || head.is_typed() {
             return Err(Absent::Unresolved);
         }
         if head.has(HAS_TTL) && self.deadline_of(&head).is_past(now) {
@@ -400,7 +389,7 @@ impl Shard {
         if !(self.is_pinned(head.item) && self.pins.mark_dead(head.item)) {
             debug_assert!(self.deferred_free.is_none());
             self.deferred_free = Some(head.item);
-            self.work_due_at = 0;
+            self.has_work = true;
         }
         if let Some(tombstone) = tombstone {
             self.link_tombstone(hash, tombstone);

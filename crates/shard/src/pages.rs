@@ -17,8 +17,9 @@ use super::Shard;
 use super::allocate::view;
 use super::eviction::ChunkState;
 use super::item::{self, HAS_TTL, Head, Kind};
-use super::piece_at;
 use super::removal::RemovalReason;
+use super::{Chain, piece_at};
+use ringlane_collections::BlockId;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -66,7 +67,8 @@ impl Shard {
     /// Does some background work, touching about `budget` items at most. Returns whether more could
     /// be done now.
     pub fn maintain(&mut self, now: Instant, budget: u32) -> bool {
-        self.run_work_if_due(now);
+        self.run_deferred_free();
+        self.settle_changes();
         let mut budget = budget.max(1);
         while let Some(item) = self.wheel.next_expired(self.slab.memory_mut(), now, &mut budget) {
             let head = Head::read(self.slab.memory(), item);
@@ -86,15 +88,9 @@ impl Shard {
         if self.drain.is_some() {
             self.drain_some(now, &mut budget);
         }
+        self.free_removed(&mut budget);
         let reclaiming = self.reclaim_flushed(&mut budget);
-        reclaiming || budget == 0 || self.drain.is_some()
-    }
-
-    /// When [`Shard::maintain`] next has timed work.
-    pub fn next_deadline(&self) -> Option<Instant> {
-        let wheel = self.wheel.next_deadline();
-        let flush = self.next_flush();
-        wheel.into_iter().chain(flush).min()
+        reclaiming || budget == 0 || self.drain.is_some() || self.has_removed()
     }
 
     /// Changes the memory limit; a lower one applies at once to new pages and gradually to pages in
@@ -299,6 +295,9 @@ impl Shard {
         if self.policy.evicts() && self.policy.age(&self.view(now), chunk, &head) >= evict_age {
             return self.evict(&head, now);
         }
+        if chunk == head.item && self.has_many_blocks(&head) {
+            return;
+        }
         let class = self.slab.class_of(chunk);
         let mut moved_to = self.slab.allocate(class);
         if moved_to.is_none() && self.policy.evicts() {
@@ -338,7 +337,12 @@ impl Shard {
             }
         } else {
             let chain = head.chain(self.slab.memory()).expect("a piece belongs to a chain");
-            let spans = &mut self.chains[chain as usize].spans;
+            let Chain { spans, collection } = &mut self.chains[chain as usize];
+            if let Some(collection) = collection {
+                collection.relocate(BlockId(from.0), BlockId(to.0));
+                self.slab.free(from);
+                return;
+            }
             let span = spans.iter_mut().find(|span| piece_at(span) == from);
             span.expect("the chain lists its pieces").offset =
                 (item::offset(to) + super::PIECE_HEADER_BYTES) as u64;

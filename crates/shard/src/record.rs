@@ -10,6 +10,7 @@ use super::removal::RemovalReason;
 use super::store::{Content, Put};
 use super::{Shard, deadline, item};
 use crate::prefetch::prefetch;
+use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Get, Operation, Request, Response, Value};
@@ -33,6 +34,8 @@ pub struct StoredRecord<'s> {
     /// When it was last used, which is recorded only occasionally. For a deletion, when it arrived
     /// here, or was written if that was later.
     pub used: Instant,
+    /// The kind of the value.
+    pub value_type: ValueType,
 }
 
 /// The value of a record with its metadata.
@@ -112,18 +115,18 @@ impl Shard {
         item: Option<&LiveRecord<'_>>,
         now: Instant,
     ) -> Result<(), PutRecordError> {
-        self.run_work_if_due(now);
-        self.note_replica(key, hash);
+        self.run_deferred_free();
+        self.note_replica(key, hash, now);
         let Some(item) = item.filter(|item| !item.deadline.is_past(now)) else {
             let kept = self.put_tombstone(key, hash, version, now);
             return if kept { Ok(()) } else { Err(PutRecordError::OutOfMemory) };
         };
         if !self.fits(key.len(), item.flags, item.value.len() as u64) {
-            self.remove_record(key, hash);
+            self.drop_record(key, hash);
             return Err(PutRecordError::TooLarge);
         }
         if !self.make_index_room(hash, now) {
-            self.remove_record(key, hash);
+            self.drop_record(key, hash);
             return Err(PutRecordError::OutOfMemory);
         }
         let value = match item.value {
@@ -146,7 +149,11 @@ impl Shard {
 
     /// Removes whatever is stored under a key, without a tombstone.
     pub fn remove_record(&mut self, key: &[u8], hash: KeyHash) {
-        self.note_replica(key, hash);
+        self.note_dropped(key, hash);
+        self.drop_record(key, hash);
+    }
+
+    fn drop_record(&mut self, key: &[u8], hash: KeyHash) {
         if let Some((entry, head)) = self.find_any(key, hash) {
             self.index.remove(self.slab.memory_mut(), hash, entry);
             self.release(&head, RemovalReason::Removed);
@@ -179,7 +186,6 @@ impl Shard {
         self.run_deferred_free();
         self.note_flush(Databases::ALL, None);
         self.start_flush(Databases::ALL, true);
-        self.flush.at = Default::default();
         self.flush.forget_versions();
     }
 
@@ -222,23 +228,36 @@ impl Shard {
         (walk.bucket < walk.buckets).then(|| walk.to_cursor())
     }
 
+    /// The cursor of [`Shard::scan_records`] after this share of the walk, in 2^32ths.
+    pub fn scan_position(&self, share: u32) -> u64 {
+        let buckets = self.index.bucket_count();
+        let bucket = ((u64::from(buckets) * u64::from(share)) >> 32) as u32;
+        Walk { buckets, bucket }.to_cursor()
+    }
+
     /// An item or tombstone as a record; `None` if it is flushed or may be dropped.
     fn stored_record(&self, head: &Head, now: Instant) -> Option<StoredRecord<'_>> {
         if self.flush.is_flushed(head, self.slab.memory()) {
             return None;
         }
         let (version, deadline) = (head.version, self.deadline_of(head));
+        let value_type = self.type_of(head);
         if self.flush.is_tombstone(head) {
             let used = self
                 .tombstone_policy
                 .map_or(now, |tombstone_policy| tombstone_policy.received(deadline));
-            return (!deadline.is_past(now)).then_some(StoredRecord { version, item: None, used });
+            return (!deadline.is_past(now)).then_some(StoredRecord {
+                version,
+                item: None,
+                used,
+                value_type,
+            });
         }
         let used = self.last_used(head, now);
         if deadline.is_past(now) {
             // The tombstone that the wheel will turn it into.
             let forgotten = self.forget_at(version, used) <= now;
-            return (!forgotten).then_some(StoredRecord { version, item: None, used });
+            return (!forgotten).then_some(StoredRecord { version, item: None, used, value_type });
         }
         let item = LiveRecord {
             deadline,
@@ -246,7 +265,7 @@ impl Shard {
             marks: head.marks & RECORD_MARKS,
             value: self.value_of(head),
         };
-        Some(StoredRecord { version, item: Some(item), used })
+        Some(StoredRecord { version, item: Some(item), used, value_type })
     }
 }
 

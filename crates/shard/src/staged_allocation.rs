@@ -71,7 +71,8 @@ impl Shard {
         budget: u32,
         now: Instant,
     ) -> Result<Option<Staged>, StageRefusal> {
-        self.run_work_if_due(now);
+        self.run_deferred_free();
+        self.settle_changes();
         let mut slice = Slice { begun_at: self.work, budget: budget.max(1), steps: 0 };
         let staged = match staging.begun {
             Some(staged) => staged,
@@ -116,7 +117,8 @@ impl Shard {
         }
     }
 
-    /// Items evicted and chunks emptied so far, by any call; wraps. The unit of slices.
+    /// Items evicted and chunks emptied so far, by any call, and what long values count as that were copied or
+    /// read; wraps. The unit of slices.
     #[inline]
     pub fn work(&self) -> u32 {
         self.work
@@ -139,11 +141,8 @@ impl Shard {
         let shape: Shape = self.shape(key_bytes, extended, value_bytes as usize, flags, deadline);
         let class = self.slab.class_for(shape.chunk_bytes());
         let Some(item) = self.allocate_in_slices(class, slice, now)? else { return Ok(None) };
-        let chain = if shape.chained {
-            self.chains.insert(Chain { spans: Vec::new() }) as u32
-        } else {
-            NO_CHAIN
-        };
+        let chain =
+            if shape.chained { self.chains.insert(Chain::default()) as u32 } else { NO_CHAIN };
         let memory = self.slab.memory_mut();
         // The version field is unused so far and stores the key's length.
         shape.write(memory, item, key_bytes as u64, 0, item::KEY_STAGED, 0, 0, 0, 0, chain);
@@ -243,6 +242,7 @@ mod tests {
     use super::*;
     use crate::{Eviction, ShardConfig};
     use ringlane_types::hash::HashSecret;
+    use ringlane_types::key::Databases;
     use ringlane_types::request::{Body, Get, Operation, Request, Response, Store};
 
     const NOW: Instant = Instant::from_millis(1_700_000_000_000);
@@ -327,7 +327,7 @@ mod tests {
         // A flush while room is being made takes neither what is there nor what is announced.
         for _ in 0..20 {
             set(&mut shard, 1);
-            shard.flush_all(LATER, LATER);
+            shard.flush(Databases::ALL);
         }
         shard.check_invariants();
         shard.abandon(&mut staging);

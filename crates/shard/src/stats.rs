@@ -154,11 +154,6 @@ pub struct ScanCursor {
 }
 
 impl Shard {
-    /// Bytes of one slab page.
-    pub fn page_bytes(&self) -> u64 {
-        self.slab.page_bytes() as u64
-    }
-
     /// The shard's gauges.
     pub fn gauges(&self) -> Gauges {
         let page_bytes = self.slab.page_bytes() as u64;
@@ -265,10 +260,11 @@ impl Shard {
 
     /// Visits the live items in the next `limit` chunks after `cursor`; true unless the walk is
     /// done. Over a whole walk an item that does not move is visited once; one that moves meanwhile
-    /// may be missed or visited twice. Does not count as a use. Only items of the first database are
-    /// shown: the commands that list keys are memcached's.
+    /// may be missed or visited twice. Does not count as a use. Only items of one database are
+    /// shown: the commands that list keys are memcached's, which knows no others.
     pub fn scan(
         &self,
+        database: Database,
         cursor: &mut ScanCursor,
         limit: u32,
         now: Instant,
@@ -291,8 +287,7 @@ impl Shard {
             if super::item::kind(self.slab.memory(), chunk) != Kind::Item
                 || self.deferred_free == Some(chunk)
                 || self.pins.is_dead(chunk)
-                || Head::read(self.slab.memory(), chunk).database(self.slab.memory())
-                    != Database::FIRST
+                || Head::read(self.slab.memory(), chunk).database(self.slab.memory()) != database
             {
                 continue;
             }

@@ -3,6 +3,7 @@
 use super::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, NO_CHAIN, STALE, Shape, WON};
 use super::removal::RemovalReason;
 use super::{Absent, Entry, Shard, StageRefusal};
+use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{
@@ -264,7 +265,9 @@ impl Shard {
             self.counters.cas_hits += 1;
             self.class_counters[class].cas_hits += 1;
         }
-        if joins {
+        if joins && self.type_of(&old) != ValueType::String {
+            Decision::Refuse(Response::WrongType)
+        } else if joins {
             Decision::Join(old)
         } else if stale {
             Decision::Put { deadline: self.deadline_of(&old), marks: STALE | old.marks & WON }
@@ -369,9 +372,10 @@ impl Shard {
         let at = item::offset(old.item) + shape.key_offset();
         if shape.key_offset() != old_shape.key_offset() {
             memory[at..at + key.len()].copy_from_slice(key);
-            if extended != 0 {
-                item::write_extended(memory, at, Key { database: put.database, bytes: key });
-            }
+        }
+        if extended != 0 {
+            // It may have been of another type.
+            item::write_extended(memory, at, Key { database: put.database, bytes: key });
         }
         let at = at + key.len();
         memory[at..at + value.len()].copy_from_slice(value);

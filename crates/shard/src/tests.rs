@@ -1,7 +1,9 @@
 //! Rules of the operations, one test each. Whole sequences are compared with the model elsewhere.
 
 use super::*;
+use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::hash::HashSecret;
+use ringlane_types::key::Databases;
 use ringlane_types::request::{Allowance, Arithmetic, Delete, Get, Purpose, Store, StoreMode};
 use std::rc::Rc;
 
@@ -91,6 +93,35 @@ fn append_and_prepend_join_values_across_sizes() {
 }
 
 #[test]
+fn what_copies_a_long_value_counts_as_work() {
+    let memory_bytes = 16 << 20;
+    let config = ShardConfig { memory_bytes, item_bytes_max: 1 << 20, eviction: Eviction::Lru };
+    let mut bench = Bench::of(&config, HashSecret::of_seed(7));
+    let work_of = |bench: &mut Bench, operation: Operation<'_>| {
+        let before = bench.shard.work();
+        bench.run("k", operation);
+        bench.shard.work() - before
+    };
+    let prepend = || Operation::Store(Store { mode: StoreMode::Prepend, ..Store::set(b"x") });
+    let bit = Arguments(b"$1\r\n3\r\n$1\r\n1\r\n");
+    let set_bit = || Operation::Call(Call::new(Function::SetBit, bit));
+    // The longest that is in one piece, so that all of it has to move.
+    let value_bytes = bench.shard.slab.chunk_bytes_max() * 9 / 10;
+    bench.set("k", &"v".repeat(value_bytes));
+    let copied = work_of(&mut bench, prepend()) as usize;
+    assert!(copied >= value_bytes / (4 << 10), "{copied} for {value_bytes} bytes");
+    assert!(work_of(&mut bench, set_bit()) < 10);
+    let item = match bench.run("k", Operation::Get(Get::default())) {
+        Response::Hit(hit) => hit.item.expect("in this shard"),
+        other => panic!("{other:?}"),
+    };
+    bench.shard.pin(item);
+    let copied = work_of(&mut bench, set_bit()) as usize;
+    assert!(copied >= value_bytes / 512, "{copied} for {value_bytes} bytes that are being sent");
+    bench.shard.unpin(item);
+}
+
+#[test]
 fn incr_pads_in_place_and_grows_when_longer() {
     let mut bench = Bench::new();
     bench.set("k", "10");
@@ -155,7 +186,7 @@ fn a_value_over_the_allowance_is_neither_read_nor_touched() {
 fn items_stored_right_after_a_flush_survive_it() {
     let mut bench = Bench::new();
     bench.set("old", "v");
-    bench.shard.flush_all(bench.now, bench.now);
+    bench.shard.flush(Databases::ALL);
     bench.set("new", "v");
     assert_eq!(bench.get("old"), None);
     assert_eq!(bench.get("new").as_deref(), Some("v"));
@@ -175,7 +206,7 @@ fn many_flushes_while_items_are_being_sent_do_not_run_out_of_epochs() {
         let item = hit.item.unwrap();
         bench.shard.pin(item);
         pinned.push(item);
-        bench.shard.flush_all(bench.now, bench.now);
+        bench.shard.flush(Databases::ALL);
     }
     for item in pinned {
         assert_eq!(bench.shard.pinned_value(item).to_vec(), b"v");

@@ -181,16 +181,6 @@ impl TtlWheel {
         }
     }
 
-    /// When [`TtlWheel::next_expired`] next has work.
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        if self.linked == 0 {
-            return None;
-        }
-        let here = self.heads[self.tick as usize % SLOTS] != 0 || self.pending_cascade().is_some();
-        let tick = if here { self.tick } else { self.next_event()? };
-        Some(Instant::from_millis((tick + 1) * TICK_MILLIS))
-    }
-
     fn slot_for(&self, due: u64) -> usize {
         let differing = due ^ self.tick;
         let level = if differing == 0 { 0 } else { differing.ilog2() as usize / 8 };
@@ -277,6 +267,14 @@ mod tests {
         wheel.link(memory, at(index));
     }
 
+    /// When the wheel next has work, in Unix milliseconds.
+    fn next_work(wheel: &TtlWheel) -> u64 {
+        let is_here = wheel.heads[wheel.tick as usize % SLOTS] != 0;
+        let has_work = is_here || wheel.pending_cascade().is_some();
+        let tick = if has_work { wheel.tick } else { wheel.next_event().expect("it has items") };
+        (tick + 1) * TICK_MILLIS
+    }
+
     proptest! {
         #[test]
         fn every_item_expires_within_two_ticks_of_its_deadline_and_never_before(
@@ -294,8 +292,7 @@ mod tests {
             wheel.check_invariants(&memory, |_| ());
             let mut pending = dues.clone();
             while wheel.len() > 0 {
-                let event = wheel.next_deadline().unwrap();
-                let now = Instant::from_millis(event.as_millis() + step % 1000);
+                let now = Instant::from_millis(next_work(&wheel) + step % 1000);
                 loop {
                     let mut left = budget;
                     while let Some(item) = wheel.next_expired(&mut memory, now, &mut left) {
@@ -328,7 +325,7 @@ mod tests {
         }
         expired.sort();
         assert_eq!(expired, [at(0), at(2)]);
-        assert_eq!(wheel.next_deadline(), None);
+        assert_eq!(wheel.len(), 0);
     }
 
     #[test]
@@ -343,10 +340,5 @@ mod tests {
         assert_eq!(wheel.len(), 1);
         let after = Instant::from_millis(START + 91_000);
         assert_eq!(wheel.next_expired(&mut memory, after, &mut 10), Some(at(0)));
-    }
-
-    #[test]
-    fn an_idle_wheel_needs_no_waking() {
-        assert_eq!(TtlWheel::new().next_deadline(), None);
     }
 }

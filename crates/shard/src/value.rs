@@ -1,8 +1,11 @@
 //! Writing and copying values, whole or chained.
 
 use super::item::{self, Head};
-use super::{Shard, piece_at};
+use super::{Chain, Shard, piece_at};
 use ringlane_types::request::{ItemRef, Span, Staged};
+
+/// Bytes copied that count like an item that is moved.
+const COPIED_BYTES_PER_WORK: usize = 4 << 10;
 
 /// The location of a value: a list that borrows nothing, so that memory can be written along it.
 pub(super) enum SpanList {
@@ -23,8 +26,12 @@ impl SpanList {
 impl Shard {
     /// Makes the pieces of a chain belong to the item at `head`.
     pub(super) fn adopt_pieces(&mut self, chain: u32, head: ItemRef) {
-        for span in &self.chains[chain as usize].spans {
+        let Chain { spans, collection } = &self.chains[chain as usize];
+        for span in spans {
             item::write_piece(self.slab.memory_mut(), piece_at(span), head);
+        }
+        for block in collection.iter().flat_map(|collection| collection.blocks()) {
+            item::write_piece(self.slab.memory_mut(), ItemRef(block.0), head);
         }
     }
 
@@ -76,8 +83,14 @@ impl Shard {
         self.copy_spans(from.as_slice(), &to);
     }
 
+    /// Notes that so many bytes were copied within the shard: long values take a good part of a turn.
+    pub(super) fn count_copied(&mut self, bytes: usize) {
+        self.work = self.work.wrapping_add((bytes / COPIED_BYTES_PER_WORK) as u32);
+    }
+
     /// Copies the content of `from` to `to`, which is at least as long.
     pub(super) fn copy_spans(&mut self, from: &[Span], to: &[Span]) {
+        self.count_copied(from.iter().map(|span| span.bytes as usize).sum());
         let mut to = to.iter().copied();
         let mut room = Span { offset: 0, bytes: 0 };
         for span in from {

@@ -1,0 +1,510 @@
+//! Lists, sets, hashes and sorted sets in the shard.
+//!
+//! What commands do to them is in `ringlane_collections`. A small one is the value of its item. A large one
+//! lies in chunks of its own, which count as the pieces of the item's value: they are evicted, expire and move
+//! with it. Items of a type other than string bear a mark that no lookup of a string passes in haste, see
+//! [`Head::is_typed`].
+
+use std::cell::Cell;
+use std::collections::HashSet;
+
+use super::function::SCRATCH_BYTES_KEPT;
+use super::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
+use super::removal::RemovalReason;
+use super::{Chain, Entry, PIECE_HEADER_BYTES, Shard};
+use ringlane_collections::{BlockId, Collection, CollectionContext, Memory, run};
+use ringlane_types::ValueType;
+use ringlane_types::call::Call;
+use ringlane_types::command::Access;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::KeyBuf;
+use ringlane_types::request::{ItemRef, Request, Response};
+use ringlane_types::time::{Deadline, Instant};
+
+/// Blocks of a collection that are freed at once with it; more are freed in slices.
+const FREED_AT_ONCE: usize = 32;
+/// Blocks from which on an item stays where it is while others move: each would have to be told.
+const MOVED_BLOCKS_MAX: usize = 256;
+/// Bytes of an answer that count like an item that is moved.
+const ANSWER_BYTES_PER_WORK: usize = 128;
+/// The same of blocks that are read.
+const READ_BYTES_PER_WORK: usize = 2 << 10;
+/// What an answer may have beyond the longest item, so that any block of short elements fits.
+const ANSWER_EXCESS_BYTES: usize = 64 << 10;
+
+const NOT_REPLICATED: &[u8] =
+    b"-ERR lists, sets, hashes and sorted sets need a node without a cluster\r\n";
+
+/// Longest collection that is copied to another core at once.
+const COPIED_BYTES_MAX: usize = 8 << 20;
+const TOO_LARGE: &[u8] = b"-ERR collections of more than 8 MiB cannot be copied or renamed\r\n";
+
+/// What the shard keeps for collections.
+pub(super) struct Collections {
+    /// The packed one that a command works on.
+    packed: Option<Box<Collection>>,
+    /// Those that were removed, with the chunk of their item: not all of their blocks are free yet.
+    removed: Vec<(ItemRef, Box<Collection>)>,
+    /// By which elements are hashed.
+    seed: u64,
+    /// Commands so far.
+    commands: u64,
+    /// Bytes of the blocks that a command has read.
+    read_bytes: Cell<usize>,
+    /// Keys for whose next element clients wait.
+    awaited: HashSet<KeyHash>,
+    /// Those of them that have got some.
+    filled: Vec<KeyBuf>,
+    /// A command is at work: blocks cannot be taken from it.
+    pub(super) is_working: bool,
+}
+
+/// A collection on its way into an item.
+enum Stored<'v> {
+    Packed(&'v [u8]),
+    /// The number of its chain, and its bytes.
+    Large(u32, usize),
+}
+
+/// The chunks of a collection.
+struct Chunks<'s> {
+    shard: &'s mut Shard,
+    /// Its item; `ItemRef(0)` if there is none yet.
+    owner: ItemRef,
+    now: Instant,
+}
+
+impl Collections {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            packed: None,
+            removed: Vec::new(),
+            seed,
+            commands: 0,
+            read_bytes: Cell::new(0),
+            awaited: HashSet::new(),
+            filled: Vec::new(),
+            is_working: false,
+        }
+    }
+
+    /// All chunks of removed ones.
+    pub(super) fn removed_chunks(&self) -> impl Iterator<Item = ItemRef> {
+        self.removed.iter().flat_map(|(item, collection)| {
+            collection.blocks().map(|block| ItemRef(block.0)).chain([*item])
+        })
+    }
+}
+
+impl Memory for Chunks<'_> {
+    fn allocate(&mut self, bytes: usize) -> Option<BlockId> {
+        let slab = &self.shard.slab;
+        let wanted = bytes + PIECE_HEADER_BYTES;
+        let class = (wanted <= slab.chunk_bytes_max()).then(|| slab.class_for(wanted))?;
+        let chunk = self.shard.allocate_chunk(class, self.now)?;
+        item::write_piece(self.shard.slab.memory_mut(), chunk, self.owner);
+        Some(BlockId(chunk.0))
+    }
+
+    fn free(&mut self, block: BlockId) {
+        self.shard.slab.free(ItemRef(block.0));
+    }
+
+    fn bytes(&self, block: BlockId) -> &[u8] {
+        let (slab, chunk) = (&self.shard.slab, ItemRef(block.0));
+        let at = item::offset(chunk);
+        self.shard.collections.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
+        &slab.memory()[at + PIECE_HEADER_BYTES..at + slab.chunk_bytes_of(chunk)]
+    }
+
+    fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
+        let (slab, chunk) = (&mut self.shard.slab, ItemRef(block.0));
+        let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
+        &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]
+    }
+}
+
+impl Shard {
+    /// The kind of an item's value.
+    #[inline]
+    pub(super) fn type_of(&self, head: &Head) -> ValueType {
+        head.value_type(self.slab.memory())
+    }
+
+    /// Runs a function on a collection.
+    #[inline(never)]
+    pub(super) fn call_collection(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
+        if self.tombstone_policy.is_some() {
+            return Response::Data(Data(NOT_REPLICATED));
+        }
+        let reads = call.function.access() == Access::Read;
+        // Allocate first, since that may evict the item.
+        if !reads && !self.make_index_room(request.hash, now) {
+            return Response::OutOfMemory;
+        }
+        let found = self.find_collection(request, now);
+        let value_type = call.function.value_type();
+        if found.is_some_and(|(_, head)| self.type_of(&head) != value_type) {
+            return Response::WrongType;
+        }
+        let mut collection = self.take_collection(found.map(|(_, head)| head), value_type);
+        let mut answer = std::mem::take(&mut self.scratch.answer);
+        answer.clear();
+        answer.shrink_to(SCRATCH_BYTES_KEPT);
+        if let Some((_, head)) = &found {
+            self.use_item(head, now);
+            self.guard(head);
+        }
+        self.collections.commands += 1;
+        self.collections.is_working = true;
+        let owner = found.map_or(ItemRef(0), |(_, head)| head.item);
+        let context = CollectionContext {
+            seed: self.collections.seed,
+            random: self.collections.seed
+                ^ self.collections.commands.rotate_left(32)
+                ^ self.next_cas,
+            element_bytes_max: (self.slab.chunk_bytes_max() - PIECE_HEADER_BYTES)
+                .min(self.item_bytes_max as usize)
+                .saturating_sub(16),
+            answer_bytes_max: self.item_bytes_max as usize + ANSWER_EXCESS_BYTES,
+        };
+        let mut chunks = Chunks { shard: self, owner, now };
+        let has_changed = run(call, &mut collection, &mut chunks, &context, &mut answer);
+        self.collections.is_working = false;
+        if let Some((_, head)) = &found {
+            self.unguard(head);
+        }
+        let read = self.collections.read_bytes.take() / READ_BYTES_PER_WORK;
+        self.work = self.work.wrapping_add((read + answer.len() / ANSWER_BYTES_PER_WORK) as u32);
+        self.scratch.answer = answer;
+        let is_kept = self.return_collection(request, found, collection, has_changed, now);
+        self.drain_inline(now);
+        if !is_kept {
+            return Response::OutOfMemory;
+        }
+        let answer = &self.scratch.answer;
+        if !has_changed && answer.len() > call.allowance.0 as usize {
+            return Response::OverAllowance { value_bytes: answer.len() as u32, request: &[] };
+        }
+        Response::Data(Data(answer))
+    }
+
+    /// Notes whether somebody waits for elements of a key.
+    pub fn await_elements(&mut self, hash: KeyHash, is_awaited: bool) {
+        let awaited = &mut self.collections.awaited;
+        if is_awaited {
+            awaited.insert(hash);
+        } else {
+            awaited.remove(&hash);
+        }
+    }
+
+    /// Notes that nobody waits for any key.
+    pub fn await_no_elements(&mut self) {
+        self.collections.awaited.clear();
+    }
+
+    /// Takes a key for which somebody waits and that has got elements since.
+    #[inline]
+    pub fn take_filled(&mut self) -> Option<KeyBuf> {
+        self.collections.filled.pop()
+    }
+
+    /// The live item under the request's key. Most are found at once, whatever their type.
+    fn find_collection(&mut self, request: &Request<'_>, now: Instant) -> Option<(Entry, Head)> {
+        let (entry, head) = self.find_any(request.key, request.hash)?;
+        let expires = head.has(HAS_TTL) && self.deadline_of(&head).is_past(now);
+        if self.flush.is_present(&head) && !expires {
+            return Some((entry, head));
+        }
+        self.find_settled(request, now).ok()
+    }
+
+    /// Answers with a copy of a collection and its deadline; with nothing if there is none.
+    pub(super) fn copy_out(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
+        let found = self.find_settled(request, now).ok();
+        let mut answer = std::mem::take(&mut self.scratch.answer);
+        answer.clear();
+        match found.filter(|(_, head)| self.type_of(head) != ValueType::String) {
+            None => DataWriter(&mut answer).null(),
+            Some((_, head)) if head.value_bytes(self.slab.memory()) > COPIED_BYTES_MAX => {
+                answer.extend_from_slice(TOO_LARGE);
+            }
+            Some((_, head)) => {
+                let deadline = self.deadline_of(&head).as_millis();
+                let mut copy = deadline.to_le_bytes().to_vec();
+                let mut collection = self.take_collection(Some(head), self.type_of(&head));
+                collection.copy_to(&Chunks { shard: self, owner: head.item, now }, &mut copy);
+                DataWriter(&mut answer).bytes(&copy);
+                self.return_collection(request, found, collection, false, now);
+            }
+        }
+        self.scratch.answer = answer;
+        Response::Data(Data(&self.scratch.answer))
+    }
+
+    /// Stores a copy in the place of whatever there is.
+    pub(super) fn copy_in(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
+        if !self.make_index_room(request.hash, now) {
+            return Response::OutOfMemory;
+        }
+        let found = self.find_settled(request, now).ok();
+        let copy = { call.arguments }.next().expect("a copy");
+        let (deadline, copy) = copy.split_first_chunk().expect("it begins with its deadline");
+        if let Some((_, head)) = &found {
+            self.guard(head);
+        }
+        self.collections.is_working = true;
+        let mut chunks = Chunks { shard: self, owner: ItemRef(0), now };
+        let collection = Collection::from_copy(copy, &mut chunks);
+        self.collections.is_working = false;
+        if let Some((_, head)) = &found {
+            self.unguard(head);
+        }
+        let Some(collection) = collection else { return Response::OutOfMemory };
+        if let Some((entry, head)) = &found {
+            self.remove_found(request, *entry, head);
+        }
+        if !self.return_collection(request, None, Box::new(collection), true, now) {
+            return Response::OutOfMemory;
+        }
+        let deadline = Deadline::from_millis(u64::from_le_bytes(*deadline));
+        let (_, head) = self.find_settled(request, now).expect("it was just stored");
+        if deadline != self.deadline_of(&head) {
+            self.set_deadline(request.hash, &head, deadline, now);
+        }
+        Response::Stored { cas: head.version, value_bytes: 0 }
+    }
+
+    /// The collection of an item, or an empty one.
+    fn take_collection(&mut self, head: Option<Head>, value_type: ValueType) -> Box<Collection> {
+        let chain = head.and_then(|head| head.chain(self.slab.memory()));
+        if let Some(chain) = chain {
+            return self.chains[chain as usize].collection.take().expect("one of this type");
+        }
+        let mut collection =
+            self.collections.packed.take().unwrap_or_else(|| Box::new(Collection::new(value_type)));
+        let memory = self.slab.memory();
+        let packed = head.map_or(&[][..], |head| {
+            &memory[head.value_offset(memory)..][..head.value_bytes(memory)]
+        });
+        collection.load(value_type, packed);
+        collection
+    }
+
+    /// Stores a collection again after a command. False if there is no memory for it: then what was there before
+    /// is still there.
+    fn return_collection(
+        &mut self,
+        request: &Request<'_>,
+        found: Option<(Entry, Head)>,
+        mut collection: Box<Collection>,
+        has_changed: bool,
+        now: Instant,
+    ) -> bool {
+        if has_changed && collection.count() > 0 && self.collections.awaited.contains(&request.hash)
+        {
+            self.collections.filled.push(request.full_key().into());
+        }
+        let head = found.map(|(_, head)| head);
+        let chain = head.and_then(|head| head.chain(self.slab.memory()));
+        if let Some(chain) = chain {
+            let (count, bytes) = (collection.count(), collection.bytes());
+            self.chains[chain as usize].collection = Some(collection);
+            let head = head.expect("it has a chain");
+            if count == 0 {
+                let entry = self.find_again(request.hash, head.item);
+                self.remove_found(request, entry, &head);
+            } else if has_changed {
+                self.note_length(&head, bytes);
+            }
+            return true;
+        }
+        if !has_changed {
+            self.give_up(collection);
+            return true;
+        }
+        if collection.count() == 0 {
+            if let Some(head) = head {
+                let entry = self.find_again(request.hash, head.item);
+                self.remove_found(request, entry, &head);
+            }
+            self.give_up(collection);
+            return true;
+        }
+        let value_type = collection.value_type();
+        if let Some(packed) = collection.packed() {
+            let stored = (value_type, Stored::Packed(packed));
+            let is_kept = head.is_some_and(|head| self.overwrite_packed(&head, packed))
+                || self.place_collection(request, head, stored, now).is_some();
+            self.give_up(collection);
+            return is_kept;
+        }
+        let bytes = collection.bytes();
+        let chain = Chain { spans: Vec::new(), collection: Some(collection) };
+        let chain = self.chains.insert(chain) as u32;
+        match self.place_collection(request, head, (value_type, Stored::Large(chain, bytes)), now) {
+            Some(item) => {
+                self.adopt_pieces(chain, item);
+                true
+            }
+            None => {
+                let chain = self.chains.remove(chain as usize);
+                self.give_up(chain.collection.expect("it was just put there"));
+                false
+            }
+        }
+    }
+
+    /// Ends a collection that belongs to no item. A packed one serves the next command; a command that has
+    /// failed may have left it with blocks.
+    fn give_up(&mut self, mut collection: Box<Collection>) {
+        if collection.is_packed() {
+            self.collections.packed = Some(collection);
+            return;
+        }
+        while let Some(block) = collection.take_block() {
+            self.slab.free(ItemRef(block.0));
+        }
+    }
+
+    /// Notes how long a large collection has become.
+    fn note_length(&mut self, head: &Head, bytes: usize) {
+        let (before, bytes) = (head.value_bytes(self.slab.memory()), bytes.min(u32::MAX as usize));
+        let version = self.take_cas();
+        let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
+        class.item_bytes = class.item_bytes + bytes as u64 - before as u64;
+        let memory = self.slab.memory_mut();
+        item::set_large_bytes(memory, head, bytes as u32);
+        item::set_version(memory, head.item, version);
+    }
+
+    /// Writes a packed collection over the one that was there, if its chunk suits it.
+    fn overwrite_packed(&mut self, head: &Head, packed: &[u8]) -> bool {
+        let memory = self.slab.memory();
+        let shape = Shape { value_bytes: packed.len(), ..head.shape(memory) };
+        let room = self.slab.chunk_bytes_of(head.item);
+        if shape.chunk_bytes() > room || 2 * shape.chunk_bytes() < room {
+            return false;
+        }
+        let (at, before) = (head.value_offset(memory), head.value_bytes(memory));
+        let version = self.take_cas();
+        let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
+        class.item_bytes = class.item_bytes + packed.len() as u64 - before as u64;
+        let memory = self.slab.memory_mut();
+        memory[at..at + packed.len()].copy_from_slice(packed);
+        item::set_value_bytes(memory, head.item, packed.len());
+        item::set_version(memory, head.item, version);
+        true
+    }
+
+    /// Stores a collection as a new item in the place of `old`. `None` without memory: then nothing has changed.
+    fn place_collection(
+        &mut self,
+        request: &Request<'_>,
+        old: Option<Head>,
+        (value_type, stored): (ValueType, Stored<'_>),
+        now: Instant,
+    ) -> Option<ItemRef> {
+        let deadline = match (&old, self.default_ttl) {
+            (Some(old), _) => self.deadline_of(old),
+            (None, Some(ttl)) => Deadline::at(now.after(ttl)),
+            (None, None) => Deadline::NEVER,
+        };
+        let (value_bytes, chain) = match stored {
+            Stored::Packed(packed) => (packed.len(), NO_CHAIN),
+            Stored::Large(chain, bytes) => (bytes.min(u32::MAX as usize), chain),
+        };
+        let chained = chain != NO_CHAIN;
+        let needs_ttl = chained || !deadline.is_never() || !self.policy.evicts();
+        let extensions = item::EXTENDED | if needs_ttl { HAS_TTL } else { 0 };
+        let shape = Shape { key_bytes: request.key.len(), value_bytes, extensions, chained };
+        if let Some(old) = &old {
+            self.guard(old);
+        }
+        let room = self.allocate_chunk(self.slab.class_for(shape.chunk_bytes()), now);
+        if let Some(old) = &old {
+            self.unguard(old);
+        }
+        let item = room?;
+        let accessed = self.access_time_new(item, request.hash, now);
+        let code = if shape.has(HAS_TTL) { self.wheel.code(deadline, now) } else { 0 };
+        let (version, epoch) = (self.take_cas(), self.flush.epoch);
+        let memory = self.slab.memory_mut();
+        let (key_len, marks) = (shape.key_len(), item::BINARY_KEY | item::FETCHED);
+        shape.write(memory, item, version, accessed, key_len, marks, epoch, 0, code, chain);
+        let at = item::offset(item) + shape.key_offset();
+        memory[at..at + request.key.len()].copy_from_slice(request.key);
+        item::write_typed(memory, at, request.full_key(), value_type);
+        if let Stored::Packed(packed) = stored {
+            let at = at + request.key.len();
+            memory[at..at + packed.len()].copy_from_slice(packed);
+        }
+        if let Some(old) = old {
+            self.inherit_frequency(item, &old, now);
+            let entry = self.find_again(request.hash, old.item);
+            self.index.remove(self.slab.memory_mut(), request.hash, entry);
+            self.release(&old, RemovalReason::Removed);
+        }
+        self.link(request, item, &shape, deadline);
+        Some(item)
+    }
+
+    /// Frees an item with a large collection, in slices if it has many blocks.
+    #[cold]
+    pub(super) fn free_collection(&mut self, item: ItemRef, collection: Box<Collection>) {
+        let is_large = collection.block_count() > FREED_AT_ONCE;
+        if is_large {
+            // Its blocks belong to nobody who could be evicted.
+            item::write_piece(self.slab.memory_mut(), item, ItemRef(0));
+        }
+        self.collections.removed.push((item, collection));
+        self.free_removed(&mut (FREED_AT_ONCE as u32 + 1));
+    }
+
+    /// Frees blocks of removed collections, at most `budget`. False if there are none.
+    pub(super) fn free_removed(&mut self, budget: &mut u32) -> bool {
+        let mut any = false;
+        while *budget > 0
+            && let Some((item, collection)) = self.collections.removed.last_mut()
+        {
+            (*budget, any) = (*budget - 1, true);
+            self.work = self.work.wrapping_add(1);
+            match collection.take_block() {
+                Some(block) => drop(self.slab.free(ItemRef(block.0))),
+                None => {
+                    let item = *item;
+                    self.collections.removed.pop();
+                    self.slab.free(item);
+                }
+            }
+        }
+        any
+    }
+
+    /// Whether an item has so many blocks that it stays where it is.
+    pub(super) fn has_many_blocks(&self, head: &Head) -> bool {
+        let chain = head.chain(self.slab.memory());
+        let collection = chain.and_then(|chain| self.chains[chain as usize].collection.as_ref());
+        collection.is_some_and(|collection| collection.block_count() > MOVED_BLOCKS_MAX)
+    }
+
+    /// Whether removed collections have blocks left.
+    pub(super) fn has_removed(&self) -> bool {
+        !self.collections.removed.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests;

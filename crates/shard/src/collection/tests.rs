@@ -1,0 +1,204 @@
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::*;
+use crate::{Eviction, ShardConfig};
+use ringlane_types::call::{Arguments, Function};
+use ringlane_types::hash::HashSecret;
+use ringlane_types::key::Databases;
+use ringlane_types::request::{Delete, Get, Operation, Store};
+
+struct Bench {
+    shard: Shard,
+    now: Instant,
+    random: u64,
+}
+
+impl Bench {
+    fn new(eviction: Eviction, memory_bytes: u64) -> Self {
+        let config = ShardConfig { memory_bytes, item_bytes_max: 1 << 20, eviction };
+        let shard = Shard::new(&config, Rc::new(HashSecret::of_seed(7)), 0, 1);
+        Self { shard, now: Instant::from_millis(1_700_000_000_000), random: 1 }
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(99);
+        (self.random >> 33) % bound
+    }
+
+    fn ask(&mut self, key: &str, function: Function, arguments: &[&str]) -> String {
+        let mut list = Vec::new();
+        arguments.iter().for_each(|argument| Arguments::push(&mut list, argument.as_bytes()));
+        let call = Call::new(function, Arguments(&list));
+        self.perform(key, Operation::Call(call))
+    }
+
+    fn perform(&mut self, key: &str, operation: Operation<'_>) -> String {
+        let hash = self.shard.hash_key(key.as_bytes());
+        let request = Request { key: key.as_bytes(), hash, operation };
+        match self.shard.execute(&request, self.now) {
+            Response::Data(data) => String::from_utf8_lossy(data.0).trim().to_owned(),
+            Response::Hit(hit) => format!("{} bytes", hit.value_bytes),
+            other => format!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_collection_is_no_string_and_gives_way_to_one() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    assert_eq!(bench.ask("a", Function::RPush, &["1", "2"]), ":2");
+    assert_eq!(bench.perform("a", Operation::Get(Get::default())), "WrongType");
+    assert_eq!(bench.ask("a", Function::SAdd, &["1"]), "WrongType");
+    assert_eq!(bench.ask("a", Function::Object, &["TYPE"]), "+list");
+    assert!(bench.perform("a", Operation::Store(Store::set(b"text"))).starts_with("Stored"));
+    assert_eq!(bench.perform("a", Operation::Get(Get::default())), "4 bytes");
+    assert_eq!(bench.ask("a", Function::RPush, &["1"]), "WrongType");
+    assert_eq!(bench.perform("a", Operation::Delete(Delete::default())), "Deleted");
+    assert_eq!(bench.ask("a", Function::RPush, &["1"]), ":1");
+    assert_eq!(bench.ask("a", Function::LPop, &[]), "$1\r\n1");
+    assert_eq!(bench.perform("a", Operation::Get(Get::INSPECT)), "Miss");
+    bench.shard.check_invariants();
+}
+
+#[test]
+fn collections_of_all_sizes_live_beside_each_other_in_little_memory() {
+    for eviction in [Eviction::Adaptive, Eviction::Lru, Eviction::None, Eviction::S3Fifo] {
+        let mut bench = Bench::new(eviction, 6 << 20);
+        let mut refused = 0;
+        for round in 0..60_000u64 {
+            let (which, member) = (bench.below(60), format!("member:{}", bench.below(20_000)));
+            let key = format!("key:{}", which * which / 60);
+            let answer = match bench.below(100) {
+                0 => bench.perform(&key, Operation::Delete(Delete::default())),
+                1 => {
+                    bench.perform(&key, Operation::Store(Store::set(&vec![7; member.len() * 999])))
+                }
+                2 => {
+                    let soon = Deadline::at(bench.now.after(Duration::from_millis(500)));
+                    let get = Get { touch: Some(soon), ..Get::INSPECT };
+                    bench.perform(&key, Operation::Get(get))
+                }
+                3..=9 => bench.ask(&key, Function::LPop, &["5"]),
+                10..=19 => bench.ask(&key, Function::ZRem, &[&member]),
+                20..=50 => bench.ask(&key, Function::ZAdd, &[&round.to_string(), &member]),
+                51..=80 => {
+                    bench.ask(&key, Function::HSet, &[&member, &"v".repeat(round as usize % 99)])
+                }
+                _ => bench.ask(&key, Function::RPush, &[&member]),
+            };
+            refused += u32::from(answer.contains("OOM") || answer == "OutOfMemory");
+            bench.now = bench.now.after(Duration::from_millis(1));
+            if round % 16 == 0 {
+                bench.shard.maintain(bench.now, 64);
+            }
+            if round % 3000 == 0 {
+                bench.shard.check_invariants();
+            }
+        }
+        assert!(refused == 0 || eviction == Eviction::None, "{refused} refused by {eviction:?}");
+        bench.shard.flush(Databases::ALL);
+        while bench.shard.maintain(bench.now, 1000) {}
+        bench.shard.check_invariants();
+        assert_eq!(bench.shard.gauges().chunk_bytes, 0, "{eviction:?}");
+    }
+}
+
+#[test]
+fn a_large_collection_keeps_all_while_its_memory_moves() {
+    let mut bench = Bench::new(Eviction::Lru, 16 << 20);
+    let mut naive = HashMap::new();
+    for round in 0..40_000u64 {
+        let (field, value) = (format!("field:{}", bench.below(8000)), round.to_string());
+        bench.ask("hash", Function::HSet, &[&field, &value]);
+        naive.insert(field, value);
+        // Others come and go in all sizes, and pages change hands.
+        let other = format!("other:{}", bench.below(3000));
+        let bytes = vec![1; bench.below(6000) as usize];
+        bench.perform(&other, Operation::Store(Store::set(&bytes)));
+        bench.ask("hash", Function::HLen, &[]);
+        bench.shard.maintain(bench.now, 16);
+        bench.now = bench.now.after(Duration::from_millis(5));
+    }
+    bench.shard.check_invariants();
+    assert_eq!(bench.ask("hash", Function::HLen, &[]), format!(":{}", naive.len()));
+    for (field, value) in naive {
+        let answer = bench.ask("hash", Function::HGet, &[&field]);
+        assert_eq!(answer, format!("${}\r\n{value}", value.len()));
+    }
+}
+
+#[test]
+fn a_full_shard_evicts_for_elements_of_any_length() {
+    let mut bench = Bench::new(Eviction::Adaptive, 32 << 20);
+    for number in 0..40_000 {
+        bench.perform(&format!("string:{number}"), Operation::Store(Store::set(&[7; 1000])));
+    }
+    for bytes in (1000..bench.shard.slab.chunk_bytes_max() - 100).step_by(1000) {
+        let answer = bench.ask(&format!("{bytes}"), Function::HSet, &["f", &"v".repeat(bytes)]);
+        assert_eq!(answer, ":1", "{bytes} bytes");
+    }
+    bench.shard.check_invariants();
+}
+
+#[test]
+fn any_command_may_find_no_memory_at_any_step() {
+    use Function::*;
+    for seed in 0..24 {
+        let eviction = [Eviction::None, Eviction::Adaptive, Eviction::Lru][seed % 3];
+        let mut bench = Bench::new(eviction, [2, 3, 5, 9][seed % 4] << 20);
+        bench.random = seed as u64;
+        for round in 0..5000 {
+            let bits = 5 + bench.below(12);
+            let (long, short) =
+                ("v".repeat(bench.below(1 << bits) as usize), bench.below(300).to_string());
+            let commands: [(Function, &[&str]); 16] = [
+                (RPush, &[&*long; 9]),
+                (LPush, &[&long]),
+                (LSet, &[&short, &long]),
+                (RPop, &["3"]),
+                (LRange, &["-9", "-1"]),
+                (HSet, &[&short, &long]),
+                (HDel, &[&short]),
+                (HRandField, &["-9"]),
+                (HScan, &["0"]),
+                (SAdd, &[&short, &long]),
+                (SPop, &["2"]),
+                (SPop, &[]),
+                (ZAdd, &[&short, &long]),
+                (ZIncrBy, &["7", &short]),
+                (ZPopMax, &["2"]),
+                (ZRevRange, &["0", "9"]),
+            ];
+            let (function, arguments) = commands[bench.below(16) as usize];
+            let key = format!("{:?}{}", function.value_type(), bench.below(4));
+            if bench.below(200) == 0 {
+                bench.perform(&key, Operation::Store(Store::set(long.as_bytes())));
+                bench.perform(&key, Operation::Delete(Delete::default()));
+            }
+            bench.ask(&key, function, arguments);
+            if round % 250 == 0 {
+                bench.shard.maintain(bench.now, 64);
+                bench.shard.check_invariants();
+            }
+        }
+        bench.shard.flush(Databases::ALL);
+        while bench.shard.maintain(bench.now, 1000) {}
+        assert_eq!(bench.shard.gauges().chunk_bytes, 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_copy_of_a_collection_gets_no_default_ttl() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    bench.ask("a", Function::RPush, &["1"]);
+    bench.shard.set_default_ttl(Some(Duration::from_secs(1)));
+    let (hash, now) = (bench.shard.hash_key(b"a"), bench.now);
+    let request = Request { key: b"a", hash, operation: Operation::Get(Get::INSPECT) };
+    let Response::Data(Data(copy)) = bench.shard.copy_out(&request, now) else { panic!("a copy") };
+    let copy = copy.to_vec();
+    bench.shard.copy_in(&request, &Call::new(Function::RPush, Arguments(&copy)), now);
+    bench.now = now.after(Duration::from_secs(9));
+    assert_eq!(bench.ask("a", Function::LLen, &[]), ":1");
+}
