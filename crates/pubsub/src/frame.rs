@@ -15,6 +15,23 @@ pub(crate) fn matched(pattern: &[u8], channel: &[u8], message: &[u8]) -> Rc<[u8]
     frame(&[b"pmessage", pattern, channel, message])
 }
 
+/// A message for those who keep the value of a key, or of any key.
+pub(crate) fn invalidation(key: Option<&[u8]>) -> Rc<[u8]> {
+    const HEAD: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
+    match key {
+        None => [HEAD, b"_\r\n"].concat().into(),
+        Some(key) => {
+            let length = format!("*1\r\n${}\r\n", key.len());
+            [HEAD, length.as_bytes(), key, b"\r\n"].concat().into()
+        }
+    }
+}
+
+/// Whether a message tells that keys have changed. Only these have two parts.
+pub fn is_invalidation(frame: &[u8]) -> bool {
+    frame.starts_with(b">2")
+}
+
 fn frame(words: &[&[u8]]) -> Rc<[u8]> {
     const LENGTH_LINE_BYTES: usize = 24;
     let bytes = words.iter().map(|word| word.len() + LENGTH_LINE_BYTES).sum::<usize>();

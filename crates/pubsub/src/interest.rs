@@ -7,8 +7,15 @@ use ringlane_types::hash::core_of;
 
 /// The slot that all patterns share: whoever has one wants every message.
 pub const PATTERNS_SLOT: usize = 1024;
+/// The slot of clients that are told of changes of keys.
+pub const TRACKERS_SLOT: usize = PATTERNS_SLOT + 1;
+/// The slot of subscribers that may hear of changed keys.
+pub const LISTENERS_SLOT: usize = TRACKERS_SLOT + 1;
+/// Not a wish: the core has more to tell its subscribers about changed keys than it can at once.
+pub const BEHIND_SLOT: usize = LISTENERS_SLOT + 1;
+
 /// Number of slots.
-pub const INTEREST_SLOTS: usize = PATTERNS_SLOT + 1;
+pub const INTEREST_SLOTS: usize = BEHIND_SLOT + 1;
 
 /// The slot of a channel.
 #[inline]
@@ -23,10 +30,24 @@ pub(crate) struct Interest {
     counts: Vec<u32>,
     /// Slots that have won their first name or lost their last one.
     changes: Vec<usize>,
+    /// Nobody asks for them.
+    is_private: bool,
 }
 
 impl Interest {
+    /// One that stays here: nothing is noted.
+    pub(crate) fn private() -> Self {
+        Self { is_private: true, ..Self::default() }
+    }
+
+    pub(crate) fn is_private(&self) -> bool {
+        self.is_private
+    }
+
     pub(crate) fn gain(&mut self, slot: usize) {
+        if self.is_private {
+            return;
+        }
         self.counts.resize(INTEREST_SLOTS, 0);
         self.counts[slot] += 1;
         if self.counts[slot] == 1 {
@@ -35,6 +56,9 @@ impl Interest {
     }
 
     pub(crate) fn lose(&mut self, slot: usize) {
+        if self.is_private {
+            return;
+        }
         self.counts[slot] -= 1;
         if self.counts[slot] == 0 {
             self.changes.push(slot);

@@ -11,26 +11,32 @@
 #![deny(missing_docs, unreachable_pub)]
 
 use std::collections::VecDeque;
+use std::mem;
 use std::num::NonZeroU32;
 use std::rc::Rc;
 
 use ringlane_types::channel::ChannelKind;
-use ringlane_types::glob;
 use slab::Slab;
 
+mod changed_keys;
 mod frame;
 mod interest;
+mod listeners;
 mod parted_map;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tracking;
 
-pub use interest::{INTEREST_SLOTS, PATTERNS_SLOT, slot_of};
+pub use changed_keys::{ChangedKey, ChangedKeys};
+pub use frame::is_invalidation;
+pub use interest::{
+    BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
+};
 pub use table::Refused;
 use table::{Names, Table};
 
-/// Longest name of a channel, and longest pattern, in bytes. Comparing one with the other takes at most
-/// the product of their lengths.
+/// Longest name of a channel, and longest pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 512;
 /// What a message takes in a queue besides its bytes.
 const ENTRY_BYTES: usize = size_of::<Rc<[u8]>>();
@@ -46,6 +52,8 @@ const DROPPED_AT_ONCE: usize = 16 << 10;
 pub struct PubSubLimits {
     /// Bytes for names and who has subscribed to them. A further subscription is refused.
     pub table_bytes_max: usize,
+    /// Bytes for keys whose values clients keep. With more, they are told to forget others.
+    pub tracked_bytes_max: usize,
     /// Different patterns, each of which every message is compared with, of 64 bytes on average. A further
     /// one is refused.
     pub patterns_max: usize,
@@ -60,6 +68,7 @@ impl Default for PubSubLimits {
     fn default() -> Self {
         Self {
             table_bytes_max: 16 << 20,
+            tracked_bytes_max: 16 << 20,
             patterns_max: 1024,
             subscriber_bytes_max: 8 << 20,
             waiting_bytes_max: 16 << 20,
@@ -98,10 +107,16 @@ impl SubscriberId {
 }
 
 /// The subscriptions of one core's connections.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct PubSub {
     limits: PubSubLimits,
     table: Table,
+    /// Keys that were read by those who are told of changes, and prefixes of more.
+    tracked: Table,
+    /// Subscribers that are told of changes.
+    trackers: usize,
+    /// A channel that tells of changed keys besides those of Redis.
+    change_channel: Option<Box<[u8]>>,
     subscribers: Slab<Subscriber>,
     /// Bytes of all waiting messages, shared ones counted once, and of their places in the queues.
     waiting_bytes: usize,
@@ -121,6 +136,13 @@ pub struct PubSub {
 struct Subscriber {
     connection: u32,
     names: Names,
+    /// The keys and prefixes of whose changes it is told.
+    tracked: Names,
+    is_tracking: bool,
+    /// It may have subscribed to what is told of changed keys.
+    hears_of_keys: bool,
+    /// A client of whose changes it does not hear; 0 for none.
+    silent_for: u64,
     waiting: VecDeque<Rc<[u8]>>,
     waiting_bytes: usize,
     is_due: bool,
@@ -133,10 +155,29 @@ fn bytes_freed(frame: &Rc<[u8]>) -> usize {
     ENTRY_BYTES + if Rc::strong_count(frame) == 1 { frame.len() } else { 0 }
 }
 
+impl Default for PubSub {
+    fn default() -> Self {
+        Self::new(PubSubLimits::default())
+    }
+}
+
 impl PubSub {
     /// An empty table with these limits.
     pub fn new(limits: PubSubLimits) -> Self {
-        Self { limits, ..Self::default() }
+        Self {
+            limits,
+            table: Table::default(),
+            tracked: Table::private(),
+            trackers: 0,
+            change_channel: None,
+            subscribers: Slab::new(),
+            waiting_bytes: 0,
+            due: VecDeque::new(),
+            ended: Vec::new(),
+            leaving: Vec::new(),
+            dropped: Vec::new(),
+            counters: MessageCounters::default(),
+        }
     }
 
     /// Makes a connection a subscriber. It ends with [`PubSub::leave`].
@@ -144,6 +185,10 @@ impl PubSub {
         SubscriberId::of(self.subscribers.insert(Subscriber {
             connection,
             names: Names::default(),
+            tracked: Names::default(),
+            is_tracking: false,
+            hears_of_keys: false,
+            silent_for: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             is_due: false,
@@ -161,6 +206,9 @@ impl PubSub {
         let names = &mut self.subscribers[id.slot() as usize].names;
         let added = self.table.add((id.slot(), names), (kind, name), &self.limits);
         self.counters.subscriptions_refused += u64::from(added.is_err());
+        if added.is_ok() {
+            self.note_listener(id, kind, name);
+        }
         added
     }
 
@@ -182,6 +230,8 @@ impl PubSub {
 
     /// Ends a subscriber. Its id is given to others later.
     pub fn leave(&mut self, id: SubscriberId) {
+        self.end_tracking(id);
+        self.end_listening(id);
         self.drop_waiting(id.slot());
         self.leaving.push(id.slot());
         self.maintain();
@@ -193,13 +243,15 @@ impl PubSub {
         self.drop_messages();
         let mut left = REMOVED_AT_ONCE;
         while let Some(&id) = self.leaving.last() {
-            let names = &mut self.subscribers[id as usize].names;
-            while let Some(channel) = names.last() {
-                if left == 0 {
-                    return true;
+            let Subscriber { names, tracked, .. } = &mut self.subscribers[id as usize];
+            for (table, names) in [(&mut self.table, names), (&mut self.tracked, tracked)] {
+                while let Some(channel) = names.last() {
+                    if left == 0 {
+                        return true;
+                    }
+                    left -= 1;
+                    table.remove_at((id, &mut *names), channel);
                 }
-                left -= 1;
-                self.table.remove_at((id, &mut *names), channel);
             }
             self.leaving.pop();
             // A stale entry would be taken for one of the next subscriber with this number.
@@ -232,18 +284,24 @@ impl PubSub {
         }
         let mut receivers = 0;
         if let Some(found) = self.table.find(kind, channel) {
-            receivers += self.queue(found, frame::message(kind, channel, message));
+            receivers += self.queue_for_all(found, &frame::message(kind, channel, message));
         }
         if kind == ChannelKind::Channel {
             for at in 0..self.table.patterns().len() {
-                let pattern = self.table.patterns()[at];
-                let name = self.table.name(pattern);
-                if glob::matches(name, channel) {
-                    let frame = frame::matched(name, channel, message);
-                    receivers += self.queue(pattern, frame);
+                let (id, pattern) = &self.table.patterns()[at];
+                if pattern.matches(channel) {
+                    let frame = frame::matched(self.table.name(*id), channel, message);
+                    receivers += self.queue_for_all(*id, &frame);
                 }
             }
         }
+        self.bound_waiting();
+        receivers
+    }
+
+    /// Ends subscribers if too much waits. Messages see to that themselves; for what clients are told of keys it
+    /// is done once a turn.
+    pub fn bound_waiting(&mut self) {
         if self.waiting_bytes > self.limits.waiting_bytes_max {
             self.drop_messages();
             // Nobody is ended for what waits for nobody.
@@ -251,13 +309,20 @@ impl PubSub {
                 self.end_the_slowest();
             }
         }
+    }
+
+    /// Queues a message for the subscribers of a channel or pattern. Returns their number.
+    fn queue_for_all(&mut self, channel: u32, frame: &Rc<[u8]>) -> u32 {
+        let subscribers = mem::take(self.table.subscribers_mut(channel));
+        let receivers = self.queue(&subscribers, frame);
+        *self.table.subscribers_mut(channel) = subscribers;
         receivers
     }
 
-    fn queue(&mut self, channel: u32, frame: Rc<[u8]>) -> u32 {
+    fn queue(&mut self, subscribers: &[u32], frame: &Rc<[u8]>) -> u32 {
         let (bytes, mut receivers) = (frame.len() + ENTRY_BYTES, 0);
         let mut behind = Vec::new();
-        for &id in self.table.subscribers(channel) {
+        for &id in subscribers {
             let subscriber = &mut self.subscribers[id as usize];
             if subscriber.is_gone {
                 continue;
@@ -294,7 +359,7 @@ impl PubSub {
         let subscriber = &mut self.subscribers[id as usize];
         subscriber.is_gone = true;
         subscriber.waiting_bytes = 0;
-        let waiting = std::mem::take(&mut subscriber.waiting);
+        let waiting = mem::take(&mut subscriber.waiting);
         if !waiting.is_empty() {
             self.dropped.push(waiting);
         }
@@ -413,8 +478,8 @@ impl PubSub {
         (self.table.bytes(), self.waiting_bytes)
     }
 
-    /// Number of connections that have subscribed to something since they were opened.
+    /// Number of connections that have subscribed to something.
     pub fn subscribers(&self) -> usize {
-        self.subscribers.len()
+        self.subscribers.iter().filter(|(_, it)| it.names.last().is_some()).count()
     }
 }

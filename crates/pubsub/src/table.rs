@@ -9,12 +9,17 @@ use crate::interest::{Interest, PATTERNS_SLOT, slot_of};
 use crate::parted_map::PartedMap;
 use crate::{NAME_BYTES_MAX, PubSubLimits};
 use ringlane_types::channel::ChannelKind;
+use ringlane_types::glob::Pattern;
 use slab::Slab;
 
 /// What a subscription takes, both lists and the map of places together.
 const SUBSCRIPTION_BYTES: usize = 48;
 /// What a name takes besides its bytes.
 const CHANNEL_BYTES: usize = 128;
+/// What a prefix of keys takes at each client that has chosen it, besides its bytes.
+const PREFIX_BYTES: usize = 32;
+/// What a pattern takes besides, taken apart.
+const PARTS_BYTES: usize = 2 << 10;
 /// Channels for which an empty table keeps room.
 const CHANNELS_KEPT: usize = 1024;
 /// A table of this size is worth being given back.
@@ -35,6 +40,8 @@ pub enum Refused {
     TableFull,
     /// [`PubSubLimits::patterns_max`] would be exceeded.
     TooManyPatterns,
+    /// The pattern cannot be compared with names in a bounded time, see [`Pattern::new`].
+    TooComplex,
 }
 
 /// What one subscriber has subscribed to, by kind.
@@ -75,20 +82,46 @@ pub(crate) struct Table {
     channels: Slab<Channel>,
     /// By name and subscriber.
     places: PartedMap<(u32, u32), Place>,
-    patterns: Vec<u32>,
+    patterns: Vec<(u32, Pattern)>,
     /// Their bytes together.
     pattern_bytes: usize,
     name_bytes: usize,
+    /// Bytes of prefixes of keys, of which each client has a copy.
+    prefix_bytes: usize,
     /// The most bytes since memory was last given back.
     peak_bytes: usize,
     pub(crate) interest: Interest,
 }
 
 impl Table {
+    /// One whose names concern no other core.
+    pub(crate) fn private() -> Self {
+        Self { interest: Interest::private(), ..Self::default() }
+    }
+
+    /// Number of names of a kind.
+    pub(crate) fn count(&self, kind: ChannelKind) -> usize {
+        self.ids[kind as usize].len()
+    }
+
+    /// Some channel, another one whenever that has ended.
+    pub(crate) fn any_channel(&self) -> Option<u32> {
+        let ids = &self.ids[ChannelKind::Channel as usize];
+        (0..).map_while(|part| ids.part_at(part)).flatten().next().copied()
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.name_bytes
+            + self.prefix_bytes
             + self.channels.len() * CHANNEL_BYTES
             + self.places.len() * SUBSCRIPTION_BYTES
+            + self.patterns.len() * PARTS_BYTES
+    }
+
+    /// What a name takes at each of its subscribers.
+    fn copy_bytes(&self, kind: ChannelKind, name_bytes: usize) -> usize {
+        let is_prefix = kind == ChannelKind::Pattern && self.interest.is_private();
+        if is_prefix { name_bytes + PREFIX_BYTES } else { 0 }
     }
 
     /// Whether much was freed since this was last true.
@@ -112,12 +145,16 @@ impl Table {
         &self.channels[channel as usize].subscribers
     }
 
+    pub(crate) fn subscribers_mut(&mut self, channel: u32) -> &mut Vec<u32> {
+        &mut self.channels[channel as usize].subscribers
+    }
+
     /// What comparing a name with all patterns counts, in requests.
     pub(crate) fn pattern_requests(&self) -> u32 {
         (self.pattern_bytes / PATTERN_BYTES_PER_REQUEST) as u32
     }
 
-    pub(crate) fn patterns(&self) -> &[u32] {
+    pub(crate) fn patterns(&self) -> &[(u32, Pattern)] {
         &self.patterns
     }
 
@@ -153,7 +190,8 @@ impl Table {
         if name.len() > NAME_BYTES_MAX {
             return Err(Refused::NameTooLong);
         }
-        if self.bytes() + SUBSCRIPTION_BYTES + new_bytes > limits.table_bytes_max {
+        let copy_bytes = self.copy_bytes(kind, name.len());
+        if self.bytes() + SUBSCRIPTION_BYTES + new_bytes + copy_bytes > limits.table_bytes_max {
             return Err(Refused::TableFull);
         }
         let is_new_pattern = known.is_none() && kind == ChannelKind::Pattern;
@@ -164,13 +202,24 @@ impl Table {
         {
             return Err(Refused::TooManyPatterns);
         }
-        let channel = known.unwrap_or_else(|| self.open(kind, name));
+        let channel = match known {
+            Some(channel) => channel,
+            None if is_new_pattern => {
+                let pattern = Pattern::new(name).ok_or(Refused::TooComplex)?;
+                let id = self.open(kind, name);
+                self.pattern_bytes = pattern_bytes;
+                self.patterns.push((id, pattern));
+                id
+            }
+            None => self.open(kind, name),
+        };
         let subscribers = &mut self.channels[channel as usize].subscribers;
         let names = &mut names.0[kind as usize];
         let place = Place { in_channel: subscribers.len() as u32, in_names: names.len() as u32 };
         subscribers.push(subscriber);
         names.push(channel);
         self.places.insert((channel, subscriber), place);
+        self.prefix_bytes += copy_bytes;
         self.peak_bytes = self.peak_bytes.max(self.bytes());
         Ok(())
     }
@@ -191,6 +240,8 @@ impl Table {
     /// Ends a subscription that there is.
     pub(crate) fn remove_at(&mut self, (subscriber, names): (u32, &mut Names), channel: u32) {
         let place = self.places.remove(&(channel, subscriber)).expect("it has subscribed");
+        let Channel { kind, name, .. } = &self.channels[channel as usize];
+        self.prefix_bytes -= self.copy_bytes(*kind, name.len());
         let Channel { kind, subscribers, .. } = &mut self.channels[channel as usize];
         let names = &mut names.0[*kind as usize];
         assert_eq!(subscribers.swap_remove(place.in_channel as usize), subscriber);
@@ -215,10 +266,6 @@ impl Table {
         let channel = Channel { kind, name: name.clone(), subscribers: Vec::new() };
         let id = self.channels.insert(channel) as u32;
         self.ids[kind as usize].insert(name, id);
-        if kind == ChannelKind::Pattern {
-            self.pattern_bytes += self.channels[id as usize].name.len();
-            self.patterns.push(id);
-        }
         id
     }
 
@@ -229,7 +276,7 @@ impl Table {
         self.ids[kind as usize].remove(&*name);
         if kind == ChannelKind::Pattern {
             self.pattern_bytes -= name.len();
-            self.patterns.retain(|pattern| *pattern != channel);
+            self.patterns.retain(|(id, _)| *id != channel);
         }
         if self.channels.is_empty() && self.channels.capacity() > CHANNELS_KEPT {
             self.channels.shrink_to_fit();

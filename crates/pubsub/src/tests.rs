@@ -2,6 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use proptest::prelude::*;
+use ringlane_types::glob::Pattern;
 
 fn text(frame: &[u8]) -> String {
     String::from_utf8_lossy(frame).replace("\r\n", " ")
@@ -127,7 +128,7 @@ fn what_waits_for_many_counts_for_each() {
 
 #[test]
 fn a_full_table_refuses_and_goes_on() {
-    let limits = PubSubLimits { table_bytes_max: 2000, patterns_max: 2, ..PubSubLimits::default() };
+    let limits = PubSubLimits { table_bytes_max: 6000, patterns_max: 2, ..PubSubLimits::default() };
     let mut pubsub = PubSub::new(limits);
     let id = pubsub.join(1);
     for pattern in [b"a*", b"b*"] {
@@ -135,6 +136,10 @@ fn a_full_table_refuses_and_goes_on() {
     }
     let third = pubsub.subscribe(id, ChannelKind::Pattern, b"c*");
     assert_eq!(third, Err(Refused::TooManyPatterns));
+    let mut other = PubSub::default();
+    let id_there = other.join(1);
+    let complex = other.subscribe(id_there, ChannelKind::Pattern, &b"*?".repeat(100));
+    assert_eq!(complex, Err(Refused::TooComplex));
     let long = pubsub.subscribe(id, ChannelKind::Channel, &[b'x'; NAME_BYTES_MAX + 1]);
     assert_eq!(long, Err(Refused::NameTooLong));
     let mut subscribe =
@@ -207,7 +212,7 @@ proptest! {
                 Event::Publish(shard, channel) => {
                     let kind = if shard { ChannelKind::Shard } else { ChannelKind::Channel };
                     let gets = |(other, name): &&(u8, String)| match *other {
-                        1 => !shard && glob::matches(name.as_bytes(), channel.as_bytes()),
+                        1 => !shard && Pattern::new(name.as_bytes()).is_some_and(|it| it.matches(channel.as_bytes())),
                         other => other == kind as u8 && *name == channel,
                     };
                     let expected: Vec<usize> =

@@ -1,0 +1,105 @@
+//! Keys that have changed, on their way to those who want to know.
+
+use ringlane_types::key::{Database, Key};
+use ringlane_types::key_event::KeyChange;
+
+/// Keys of one list, in bytes.
+const KEY_BYTES_MAX: usize = 64 << 10;
+
+/// The change of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChangedKey<'k> {
+    /// The key.
+    pub key: Key<'k>,
+    /// The client that has changed it; 0 if that is not known.
+    pub author: u64,
+    /// What clients may be told of it.
+    pub change: Option<KeyChange>,
+}
+
+/// Keys that have changed, or all.
+#[derive(Debug, Default)]
+pub struct ChangedKeys {
+    /// Each behind its length in two bytes, the client that has changed it in eight, its database and its
+    /// change.
+    keys: Vec<u8>,
+    /// How far they have been taken.
+    at: usize,
+    are_all: bool,
+}
+
+impl ChangedKeys {
+    /// Whether another key can be added.
+    pub fn has_room(&self, key: &[u8]) -> bool {
+        self.keys.is_empty() || self.keys.len() + key.len() <= KEY_BYTES_MAX
+    }
+
+    /// Adds a key. Without room for it all keys are taken to have changed.
+    pub fn push(&mut self, changed: &ChangedKey<'_>) {
+        let ChangedKey { key, author, change } = changed;
+        if self.are_all {
+            return;
+        }
+        if !self.has_room(key.bytes) {
+            return self.push_all();
+        }
+        let length = u16::try_from(key.len()).expect("a key is below 64 KiB");
+        self.keys.extend_from_slice(&length.to_le_bytes());
+        self.keys.extend_from_slice(&author.to_le_bytes());
+        self.keys.push(key.database.number());
+        self.keys.push(change.map_or(0, KeyChange::to_byte));
+        self.keys.extend_from_slice(key.bytes);
+    }
+
+    /// Notes that any key may have changed.
+    pub fn push_all(&mut self) {
+        *self = Self { are_all: true, ..Self::default() };
+    }
+
+    /// Whether any key may have changed. Only once, and before the next key.
+    pub fn take_all(&mut self) -> bool {
+        std::mem::take(&mut self.are_all)
+    }
+
+    /// Takes the next key.
+    pub fn next_key(&mut self) -> Option<ChangedKey<'_>> {
+        let (length, rest) = self.keys[self.at..].split_first_chunk()?;
+        let (author, rest) = rest.split_first_chunk()?;
+        let ([database, change], rest) = rest.split_first_chunk()?;
+        let bytes = &rest[..u16::from_le_bytes(*length) as usize];
+        self.at += length.len() + author.len() + 2 + bytes.len();
+        Some(ChangedKey {
+            key: Key { database: Database::from_bits(*database), bytes },
+            author: u64::from_le_bytes(*author),
+            change: KeyChange::from_byte(*change),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_types::key_event::KeyEvent;
+
+    #[test]
+    fn keys_are_taken_in_order_and_too_many_are_all() {
+        let mut keys = ChangedKeys::default();
+        let long = [b'k'; 65_535];
+        let changed = |bytes, author| ChangedKey {
+            key: Key { database: Database::from_bits(7), bytes },
+            author,
+            change: (author > 0).then_some(KeyChange::only(KeyEvent::Evicted)),
+        };
+        keys.push(&changed(b"a", 0));
+        keys.push(&changed(b"", 9));
+        assert_eq!(keys.next_key(), Some(changed(b"a", 0)));
+        assert_eq!(keys.next_key(), Some(changed(b"", 9)));
+        assert!(keys.next_key().is_none() && !keys.take_all() && !keys.has_room(&long));
+        let mut keys = ChangedKeys::default();
+        keys.push(&changed(&long, 1));
+        assert_eq!(keys.next_key(), Some(changed(&long, 1)));
+        keys.push(&changed(&long, 1));
+        keys.push(&changed(b"a", 1));
+        assert!(keys.take_all() && !keys.take_all() && keys.next_key().is_none());
+    }
+}

@@ -1,0 +1,92 @@
+//! Subscribers that may hear of changed keys: what is told of these costs nothing while there are none.
+
+use crate::interest::LISTENERS_SLOT;
+use crate::{PubSub, SubscriberId};
+use ringlane_types::channel::ChannelKind;
+
+/// How the names of Redis' channels about keys begin.
+const KEY_CHANNELS: &[u8] = b"__key";
+
+impl PubSub {
+    /// Has changed keys be told on this channel, too.
+    pub fn set_change_channel(&mut self, name: Option<&str>) {
+        self.change_channel = name.map(|name| name.as_bytes().into());
+    }
+
+    /// Notes that a subscriber may hear of changed keys, if it does by this name.
+    pub(crate) fn note_listener(&mut self, id: SubscriberId, kind: ChannelKind, name: &[u8]) {
+        let hears = match kind {
+            ChannelKind::Channel => {
+                name.starts_with(KEY_CHANNELS) || self.change_channel.as_deref() == Some(name)
+            }
+            // Plain text of another beginning matches no such channel, unless there is one of any name.
+            ChannelKind::Pattern => {
+                let end = name.iter().position(|byte| b"*?[\\".contains(byte));
+                let plain = &name[..end.unwrap_or(name.len()).min(KEY_CHANNELS.len())];
+                KEY_CHANNELS.starts_with(plain)
+                    || self.change_channel.as_deref().is_some_and(|own| own.starts_with(plain))
+            }
+            ChannelKind::Shard => false,
+        };
+        let subscriber = &mut self.subscribers[id.slot() as usize];
+        if hears && !subscriber.hears_of_keys {
+            subscriber.hears_of_keys = true;
+            self.table.interest.gain(LISTENERS_SLOT);
+        }
+    }
+
+    /// The same when it leaves.
+    pub(crate) fn end_listening(&mut self, id: SubscriberId) {
+        let subscriber = &mut self.subscribers[id.slot() as usize];
+        if std::mem::take(&mut subscriber.hears_of_keys) {
+            self.table.interest.lose(LISTENERS_SLOT);
+        }
+    }
+
+    /// Ends all that may hear of changed keys, since some changes were lost. They can read again what they
+    /// need to know.
+    #[cold]
+    pub fn end_listeners(&mut self) {
+        let hears = |(id, it): (usize, &crate::Subscriber)| {
+            (it.hears_of_keys && !it.is_gone).then_some(id as u32)
+        };
+        let listeners: Vec<u32> = self.subscribers.iter().filter_map(hears).collect();
+        listeners.into_iter().for_each(|id| self.end(id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_may_hear_of_keys_is_known() {
+        for (kind, name, hears) in [
+            (ChannelKind::Channel, "__keyspace@0__:a", true),
+            (ChannelKind::Channel, "changes", true),
+            (ChannelKind::Channel, "news", false),
+            (ChannelKind::Channel, "*", false),
+            (ChannelKind::Shard, "__keyspace@0__:a", false),
+            (ChannelKind::Pattern, "*", true),
+            (ChannelKind::Pattern, "__key*", true),
+            (ChannelKind::Pattern, "_?", true),
+            (ChannelKind::Pattern, "__keyevent@*__:expired", true),
+            (ChannelKind::Pattern, "ch*", true),
+            (ChannelKind::Pattern, "changes*", true),
+            (ChannelKind::Pattern, "news*", false),
+            (ChannelKind::Pattern, "__kez*", false),
+        ] {
+            let mut pubsub = PubSub::default();
+            pubsub.set_change_channel(Some("changes"));
+            let id = pubsub.join(5);
+            pubsub.subscribe(id, kind, name.as_bytes()).expect("room");
+            let slots: Vec<_> = std::iter::from_fn(|| pubsub.next_change()).collect();
+            assert_eq!(slots.contains(&(LISTENERS_SLOT, true)), hears, "{name}");
+            pubsub.end_listeners();
+            assert_eq!(pubsub.next_ended().is_some(), hears, "{name}");
+            pubsub.leave(id);
+            let slots: Vec<_> = std::iter::from_fn(|| pubsub.next_change()).collect();
+            assert_eq!(slots.contains(&(LISTENERS_SLOT, false)), hears, "{name}");
+        }
+    }
+}
