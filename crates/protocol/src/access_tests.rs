@@ -9,7 +9,9 @@ use super::compact::opcode::request_flags::{CLIENT_FLAGS, TTL, VERSION};
 use super::compact::{Kind, OPCODES, OpcodeSpec};
 use super::memcached_binary::{REQUEST_MAGIC, command_of};
 use super::pieces::NOW;
-use super::resp::{RESP_COMMANDS, RespCommand, RespQuery, TransactionCommand};
+use super::resp::{
+    ClusterQuery, RESP_COMMANDS, RespCommand, RespQuery, TransactionCommand, Transfer,
+};
 use super::{AdminCommand, Context, Decoder, Limits, MEMCACHED_COMMANDS, MemcachedCommand, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories, CommandSpec};
@@ -53,6 +55,9 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
             Step::Transaction { consumed, command, .. } => match command {
                 TransactionCommand::Execute => (consumed, Access::None),
                 TransactionCommand::Watch(_) => (consumed, Access::Read),
+                TransactionCommand::Transfer(Transfer { target: None, .. }) => {
+                    (consumed, Access::Read)
+                }
                 TransactionCommand::StoreIfNone(_) | TransactionCommand::Transfer(_) => {
                     (consumed, Access::Write)
                 }
@@ -70,7 +75,8 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                     "permissions go by the command of the answer"
                 );
                 assert!(spec.categories.contain(needed), "{} needs {needed:?}", spec.name);
-                (consumed, Access::None)
+                let takes = matches!(command, AdminCommand::Resp(RespQuery::Pop(_)));
+                (consumed, if takes { Access::Write } else { Access::None })
             }
             Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => {
                 (consumed, Access::None)
@@ -87,12 +93,22 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
 fn needed_for(query: &RespQuery<'_>) -> Categories {
     match query {
         RespQuery::Hello | RespQuery::ClientId | RespQuery::ClientInfo => Categories::CONNECTION,
-        RespQuery::Clients(..) => ADMIN.and(Categories::CONNECTION),
-        RespQuery::Config(_) => ADMIN,
+        RespQuery::Clients(..) | RespQuery::Pause(_) => ADMIN.and(Categories::CONNECTION),
+        RespQuery::Config(_) | RespQuery::SetConfig(_) => ADMIN,
+        RespQuery::Acl(super::resp::AclQuery::WhoAmI) => Categories::SLOW,
+        RespQuery::Acl(_) => ADMIN,
+        RespQuery::WriteCopies => Categories::SLOW,
+        RespQuery::RandomKey(_) => Categories::KEYSPACE,
         RespQuery::Info(_) => Categories::DANGEROUS,
         RespQuery::Channels(_) => Categories::PUBSUB,
         RespQuery::Keys(..) => Categories::KEYSPACE.and(Categories::DANGEROUS),
+        RespQuery::SwapDatabases(_) => FLUSH,
+        RespQuery::Pop(_) => Categories::BLOCKING,
         RespQuery::ItemCount(_) | RespQuery::Scan(..) => Categories::KEYSPACE,
+        RespQuery::Cluster(ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..)) => {
+            Categories::KEYSPACE
+        }
+        RespQuery::KeySlot(_) | RespQuery::Cluster(_) => Categories::SLOW,
     }
 }
 
@@ -111,6 +127,8 @@ fn plain(spec: &CommandSpec) -> String {
     let words = words.enumerate().map(|(position, word)| match word.trim_end_matches('.') {
         "KEY" => ["k", "l", "m"][position],
         "FLAG" => "",
+        // What DUMP returns for 8.
+        "PAYLOAD" => "8:rl1:00000000:d621ac107c8bdaea",
         "VALUE" | "FLAGS" | "EXPTIME" | "BYTES" | "TOKEN" | "DELTA" | "LEVEL" | "MEBIBYTES"
         | "SECONDS" | "MILLISECONDS" | "SECOND" | "MILLISECOND" | "NUMBER" | "START" | "END"
         | "OFFSET" | "DATABASE" | "CURSOR" => "8",

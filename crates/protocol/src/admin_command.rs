@@ -9,7 +9,7 @@ use crate::node_query::RespQuery;
 use crate::numbers::strict_u32;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
-use ringlane_types::users::Credentials;
+use ringlane_types::users::{Credentials, Denial};
 
 /// A command for the whole node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +75,10 @@ pub enum AdminCommand<'b> {
     },
     /// Set one of memcached's knobs; see [`MemcachedKnobs::apply`].
     SetKnob(MemcachedKnob),
+    /// `refresh_certs`: read the TLS files again.
+    ReloadCertificates,
+    /// Any command of Redis' protocol that its user may not give: [`AdminAnswer::Forbidden`].
+    Denied(Denial),
     /// The binary HELLO: answer with the topology.
     Hello,
     /// Let the client in: [`Decoder::admit`](crate::Decoder::admit) if a user has these credentials,
@@ -156,6 +160,10 @@ pub struct MemcachedKnobs {
     pub detail: bool,
     /// Memory for items of all cores in bytes, if `cache_memlimit` has changed it.
     pub memory_bytes: Option<u64>,
+    /// Maximum number of connections, if CONFIG SET has changed it.
+    pub connections_max: Option<u32>,
+    /// Seconds after which idle connections are closed, 0 for never, if CONFIG SET has changed that.
+    pub idle_timeout_seconds: Option<u32>,
 }
 
 impl Default for MemcachedKnobs {
@@ -176,6 +184,8 @@ impl Default for MemcachedKnobs {
             automove_free_ratio_myriadths: 100,
             detail: false,
             memory_bytes: None,
+            connections_max: None,
+            idle_timeout_seconds: None,
         }
     }
 }
@@ -287,6 +297,8 @@ pub enum AdminAnswer {
     LoggedIn,
     /// No user has this name and password, or the client has guessed too often.
     LoginRefused,
+    /// The user lacks a right.
+    Forbidden(Denial),
     /// Statistics or log streams of that name do not exist.
     Unknown,
     /// `stats detail` with an unknown argument.
@@ -301,6 +313,10 @@ pub enum AdminAnswer {
     ShutdownNotEnabled,
     /// shutdown with an unknown mode.
     ShutdownModeUnknown,
+    /// There are no certificates to be read again.
+    TlsNotEnabled,
+    /// The new ones cannot be used, so the old ones stay.
+    CertificatesUnusable,
     /// The memory limit cannot be set to this value.
     MemoryLimitUnreachable,
     /// A slab class that does not exist.

@@ -17,3 +17,34 @@ pub(crate) const ADMIN: Categories =
 /// Removes everything.
 pub(crate) const FLUSH: Categories =
     Categories::KEYSPACE.and(Categories::WRITE).and(Categories::SLOW).and(Categories::DANGEROUS);
+
+// Of Redis only.
+pub(crate) const READ_LIST: Categories =
+    Categories::READ.and(Categories::LIST).and(Categories::FAST);
+pub(crate) const WRITE_LIST: Categories =
+    Categories::WRITE.and(Categories::LIST).and(Categories::FAST);
+pub(crate) const READ_HASH: Categories =
+    Categories::READ.and(Categories::HASH).and(Categories::FAST);
+pub(crate) const WRITE_HASH: Categories =
+    Categories::WRITE.and(Categories::HASH).and(Categories::FAST);
+pub(crate) const READ_SET: Categories = Categories::READ.and(Categories::SET).and(Categories::FAST);
+pub(crate) const WRITE_SET: Categories =
+    Categories::WRITE.and(Categories::SET).and(Categories::FAST);
+pub(crate) const READ_SORTED_SET: Categories =
+    Categories::READ.and(Categories::SORTED_SET).and(Categories::FAST);
+pub(crate) const WRITE_SORTED_SET: Categories =
+    Categories::WRITE.and(Categories::SORTED_SET).and(Categories::FAST);
+pub(crate) const WAIT_LIST: Categories = Categories::WRITE.and(Categories::LIST).and(WAIT);
+pub(crate) const WAIT_SORTED_SET: Categories =
+    Categories::WRITE.and(Categories::SORTED_SET).and(WAIT);
+pub(crate) const WAIT: Categories = Categories::SLOW.and(Categories::BLOCKING);
+pub(crate) const READ_SLOW: Categories =
+    Categories::READ.and(Categories::STRING).and(Categories::SLOW);
+pub(crate) const READ_BITS: Categories =
+    Categories::READ.and(Categories::BITMAP).and(Categories::SLOW);
+pub(crate) const WRITE_BITS: Categories =
+    Categories::WRITE.and(Categories::BITMAP).and(Categories::SLOW);
+pub(crate) const SCAN: Categories =
+    Categories::READ.and(Categories::KEYSPACE).and(Categories::SLOW);
+pub(crate) const RESTORE: Categories =
+    Categories::WRITE.and(Categories::KEYSPACE).and(Categories::SLOW).and(Categories::DANGEROUS);

@@ -23,7 +23,7 @@ const COMPACT: usize = 2;
 const REDIS: usize = 3;
 
 /// The codes with which errors begin: Redis', then memcached's. The last one stands for any other.
-pub const ERROR_CODES: [&str; 13] = [
+pub(crate) const ERROR_CODES: [&str; 13] = [
     "ERR",
     "NOAUTH",
     "NOPERM",
@@ -59,9 +59,9 @@ pub struct CommandStats {
     errors: [u64; ERROR_CODES.len()],
 }
 
-/// The figures of one command.
+/// What is counted of one command.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct CommandFigures {
+pub struct CommandTotals {
     /// One of [`PROTOCOLS`].
     pub protocol: &'static str,
     /// The command's name, in lower case.
@@ -195,7 +195,7 @@ impl CommandStats {
             }
             // What strangers say is no command.
             Decoder::Login(_) => (None, answer.starts_with(MALFORMED).then_some(answer)),
-            Decoder::Text(_) | Decoder::Undecided => {
+            Decoder::Text(_) | Decoder::Undecided | Decoder::Known(_) => {
                 let mut words = command.split(|byte| byte.is_ascii_whitespace());
                 let name = words.find(|word| !word.is_empty()).unwrap_or_default();
                 let is_error = ERROR_CODES[9..12].contains(&ERROR_CODES[error_code(answer)]);
@@ -253,8 +253,8 @@ impl CommandStats {
     }
 
     /// The commands that have been called or refused. Quiet forms count as the command itself.
-    pub fn commands(&self) -> Vec<CommandFigures> {
-        let mut found: Vec<CommandFigures> = Vec::new();
+    pub fn commands(&self) -> Vec<CommandTotals> {
+        let mut found: Vec<CommandTotals> = Vec::new();
         for (protocol, (calls, rare)) in self.calls.iter().zip(self.rare.iter()).enumerate() {
             for (code, (&calls, rare)) in calls.iter().zip(rare).enumerate() {
                 if calls + rare.rejected == 0 {
@@ -264,7 +264,7 @@ impl CommandStats {
                 let mean = rare.sampled_nanos as f64 / rare.sampled_calls.max(1) as f64 / 1000.0;
                 let protocol = PROTOCOLS[protocol];
                 let same =
-                    |other: &&mut CommandFigures| other.protocol == protocol && other.name == name;
+                    |other: &&mut CommandTotals| other.protocol == protocol && other.name == name;
                 let micros = mean * calls as f64;
                 let Rare { rejected, failed, .. } = *rare;
                 match found.iter_mut().find(same) {
@@ -275,7 +275,7 @@ impl CommandStats {
                         sum.micros += micros;
                     }
                     None => {
-                        found.push(CommandFigures {
+                        found.push(CommandTotals {
                             protocol,
                             name,
                             calls,
@@ -307,12 +307,14 @@ impl Failure {
         // Answers of functions hold theirs.
         match response {
             Response::NonNumeric
+            | Response::WrongType
             | Response::TooLarge
             | Response::OutOfMemory
             | Response::NotCreated
             | Response::Data(_)
             | Response::QuorumNotReached { .. }
             | Response::Uncertain
+            | Response::Forbidden
             | Response::Busy => Self::known(form, response),
             _ => Self::default(),
         }
@@ -337,9 +339,13 @@ impl Failure {
             },
             (REDIS, Response::OutOfMemory) => b"OOM".as_slice(),
             (REDIS, Response::QuorumNotReached { .. }) => b"NOREPLICAS",
+            (REDIS, Response::Forbidden) => b"NOPERM",
             (REDIS, Response::Busy) => b"TRYAGAIN",
+            (REDIS, Response::WrongType) => b"WRONGTYPE",
             (REDIS, _) => b"ERR",
-            (_, Response::NonNumeric) => b"CLIENT_ERROR",
+            (_, Response::NonNumeric | Response::WrongType | Response::Forbidden) => {
+                b"CLIENT_ERROR"
+            }
             _ => b"SERVER_ERROR",
         };
         Self(Some((protocol as u8, code, error_code(error) as u8)))
@@ -399,11 +405,11 @@ mod tests {
         stats.answered(&Decoder::Resp(Default::default()), b"WHAT\r\n", b"-WHAT ever\r\n");
         let mut both = stats.clone();
         both.add(&stats);
-        let figures = both.commands();
-        let get = figures.iter().find(|figures| figures.name == "GET").expect("it was called");
+        let totals = both.commands();
+        let get = totals.iter().find(|totals| totals.name == "GET").expect("it was called");
         assert_eq!((get.calls, get.rejected, get.failed), (10, 0, 4));
         assert_eq!(get.micros, 20.0);
-        assert_eq!(figures.iter().map(|figures| figures.calls).sum::<u64>(), 10);
+        assert_eq!(totals.iter().map(|totals| totals.calls).sum::<u64>(), 10);
         let errors: Vec<_> = both.errors().collect();
         let each = ["OOM", "WRONGTYPE", "other"].map(|code| (code, 2));
         assert_eq!(errors, each);

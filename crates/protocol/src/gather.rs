@@ -20,6 +20,7 @@ pub(crate) enum Failure {
     QuorumNotReached { needed: u8, reached: u8 },
     Uncertain,
     Busy,
+    Forbidden,
 }
 
 /// What a part adds to the answer of its command: the number of keys for which something was found or
@@ -32,7 +33,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::Hit(_) | Response::Stored { .. } | Response::Deleted | Response::Number(_) => {
             return Ok(1);
         }
-        Response::Miss | Response::NotFound => return Ok(0),
+        Response::Miss | Response::NotFound | Response::WrongType => return Ok(0),
         Response::NotStored => Failure::NotStored,
         Response::Exists => Failure::Exists,
         Response::NonNumeric => Failure::NonNumeric,
@@ -44,6 +45,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         }
         Response::Uncertain => Failure::Uncertain,
         Response::Busy => Failure::Busy,
+        Response::Forbidden => Failure::Forbidden,
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Data(mut data) => match data.next() {
             // What another core has counted.

@@ -10,6 +10,8 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+use std::sync::Arc;
+
 use bumpalo::Bump;
 
 use ringlane_types::command::CommandSpec;
@@ -17,9 +19,11 @@ use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Database;
 use ringlane_types::request::{Consistency, ItemRef, Request, Response, Value};
 use ringlane_types::time::Instant;
+use ringlane_types::users::User;
 
 pub mod admin_command;
 mod categories;
+mod command_names;
 pub mod command_stats;
 pub mod compact;
 mod gather;
@@ -44,6 +48,7 @@ use resp::{ChannelCommand, TransactionCommand};
 use text::meta;
 
 pub use admin_command::{AdminAnswer, AdminCommand};
+pub use command_names::is_command;
 pub use login::LoginDecoder;
 pub use memcached_command::{MEMCACHED_COMMANDS, MemcachedCommand};
 
@@ -115,6 +120,11 @@ impl Limits {
     pub fn database(&self, number: u64) -> Option<Database> {
         let number = u8::try_from(number).ok().filter(|number| *number < self.databases)?;
         Database::new(number)
+    }
+
+    /// Most bytes of a command that is kept, for a transaction. Enough for the longest item.
+    pub fn command_bytes_max(&self) -> usize {
+        self.item_bytes_max as usize + (64 << 10)
     }
 
     /// Whether an item of these lengths is within [`Limits::item_bytes_max`].
@@ -200,6 +210,34 @@ pub enum Step<'b> {
 }
 
 impl Step<'_> {
+    /// The same step of a client that wants no answer.
+    #[must_use]
+    pub fn unanswered(mut self) -> Self {
+        match &mut self {
+            Step::Answer { answer, .. } => *answer = Answer::Silence,
+            Step::Request { reply, .. }
+            | Step::StoreHeader { reply, .. }
+            | Step::Admin { reply, .. }
+            | Step::Transaction { reply, .. }
+            | Step::Channel { reply, .. } => {
+                if let ReplyForm::Resp(form) = &mut reply.form {
+                    *form = form.unanswered();
+                }
+            }
+            Step::Incomplete | Step::Close => {}
+        }
+        self
+    }
+
+    /// Notes that the client wants to hear when a key that this reads changes.
+    pub(crate) fn mark_tracked(&mut self) {
+        if let Step::Request { reply, .. } | Step::Transaction { reply, .. } = self
+            && let ReplyForm::Resp(form) = &mut reply.form
+        {
+            *form = form.tracked();
+        }
+    }
+
     /// The same step of a connection that has selected another database than the first.
     #[cold]
     fn in_database(mut self, database: Database) -> Self {
@@ -267,6 +305,11 @@ impl ReplyForm {
             ReplyForm::Compact(form) => form.may_overtake(),
             _ => false,
         }
+    }
+
+    /// Whether the client wants an answer. Protocols that can leave some out do so as they write them.
+    pub fn is_answered(self) -> bool {
+        !matches!(self, ReplyForm::Resp(form) if !form.is_answered())
     }
 
     /// Whether the answer is one for several keys, and this request is for one of them.
@@ -374,6 +417,8 @@ pub enum Decoder {
     Resp(resp::RespDecoder),
     /// Any other, until the client has logged in.
     Login(login::LoginDecoder),
+    /// No byte has arrived yet from a client that need not log in to be this user.
+    Known(Arc<User>),
 }
 
 /// The protocols that a connection may speak.
@@ -387,34 +432,6 @@ pub enum Protocols {
 }
 
 impl Decoder {
-    /// The decoder of a connection that may speak these protocols, and has to log in if it is `guarded`.
-    pub fn of(protocols: Protocols, guarded: bool) -> Self {
-        match protocols {
-            Protocols::All if guarded => Decoder::Login(Default::default()),
-            Protocols::All => Decoder::Undecided,
-            Protocols::Redis if guarded => login::resp_decoder(),
-            Protocols::Redis => Decoder::Resp(Default::default()),
-        }
-    }
-
-    /// Whether the client has to log in before it may do anything else.
-    pub fn is_stranger(&self) -> bool {
-        match self {
-            Decoder::Login(_) => true,
-            Decoder::Resp(decoder) => decoder.is_stranger(),
-            _ => false,
-        }
-    }
-
-    /// Lets the client in that has sent [`AdminCommand::LogIn`], to be answered in this form.
-    pub fn admit(&mut self, form: ReplyForm, client_name: Option<&[u8]>) {
-        match (&mut *self, form) {
-            (Decoder::Login(decoder), _) => *self = decoder.successor(),
-            (Decoder::Resp(decoder), ReplyForm::Resp(form)) => decoder.admit(form, client_name),
-            _ => unreachable!("it knows no command that logs in"),
-        }
-    }
-
     /// Takes the next step from `input`, which begins where the last step's `consumed` (and
     /// `skip`, or data block and trailer) ended.
     #[inline]
@@ -432,7 +449,7 @@ impl Decoder {
                     Database::FIRST => return decoder.next(input, context),
                     database => return decoder.next(input, context).in_database(database),
                 },
-                Decoder::Undecided | Decoder::Login(_) => {
+                Decoder::Undecided | Decoder::Login(_) | Decoder::Known(_) => {
                     if let Some(step) = self.begin(input, context) {
                         return step;
                     }
@@ -452,12 +469,21 @@ impl Decoder {
                 return Some(decoder.next(input, context));
             }
             (Decoder::Login(_), _) => login::resp_decoder(),
+            (Decoder::Known(user), b'*') => Decoder::of_user(Protocols::Redis, user.clone()),
             (_, memcached_binary::REQUEST_MAGIC) => Decoder::MemcachedBinary(Default::default()),
             (_, b'*') => Decoder::Resp(Default::default()),
             (_, 0x82..) => Decoder::Compact(Default::default()),
             (_, _) => Decoder::Text(Default::default()),
         };
         None
+    }
+
+    /// Undoes the last step, of which nothing was consumed: the next one is the same.
+    #[inline]
+    pub fn take_back(&mut self) {
+        if let Decoder::Resp(decoder) = self {
+            decoder.take_back();
+        }
     }
 
     /// The database of the connection's requests.

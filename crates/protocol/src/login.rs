@@ -12,8 +12,11 @@
 //! | compact binary | HELLO with both | an error and the end |
 //! | Redis | AUTH, HELLO | an error, but for QUIT and RESET |
 
+use std::sync::Arc;
+
 use crate::login_step::LoginStep;
-use crate::{Context, Decoder, Step, compact, memcached_binary, resp, text};
+use crate::{Context, Decoder, Protocols, ReplyForm, Step, compact, memcached_binary, resp, text};
+use ringlane_types::users::User;
 
 /// The decoder of a connection that has yet to log in.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +79,46 @@ impl LoginDecoder {
     /// Whether nothing has arrived that would belong to a protocol.
     pub(crate) fn is_undecided(self) -> bool {
         matches!(self.protocol, StrangersProtocol::Undecided)
+    }
+}
+
+impl Decoder {
+    /// The decoder of a connection that may speak these protocols, and has to log in if it is `guarded`.
+    pub fn of(protocols: Protocols, guarded: bool) -> Self {
+        match protocols {
+            Protocols::All if guarded => Decoder::Login(Default::default()),
+            Protocols::All => Decoder::Undecided,
+            Protocols::Redis if guarded => resp_decoder(),
+            Protocols::Redis => Decoder::Resp(Default::default()),
+        }
+    }
+
+    /// Whether the client has to log in before it may do anything else.
+    pub fn is_stranger(&self) -> bool {
+        match self {
+            Decoder::Login(_) => true,
+            Decoder::Resp(decoder) => decoder.is_stranger(),
+            _ => false,
+        }
+    }
+
+    /// Lets the client in that has sent [`LogIn`](crate::AdminCommand::LogIn), to be answered in this form.
+    pub fn admit(&mut self, user: Arc<User>, form: ReplyForm, client_name: Option<&[u8]>) {
+        match (&mut *self, form) {
+            (Decoder::Login(decoder), _) => *self = decoder.successor(),
+            (Decoder::Resp(decoder), ReplyForm::Resp(form)) => {
+                decoder.admit(user, form, client_name)
+            }
+            _ => unreachable!("it knows no command that logs in"),
+        }
+    }
+
+    /// The decoder of a client that has proved to be `user` before its first byte.
+    pub fn of_user(protocols: Protocols, user: Arc<User>) -> Self {
+        match protocols {
+            Protocols::All => Decoder::Known(user),
+            Protocols::Redis => Decoder::Resp(resp::RespDecoder::of_user(user)),
+        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! What clients of Redis' protocol ask of the whole node and get data for.
 
-use ringlane_types::call::Arguments;
+use ringlane_types::ValueType;
+use ringlane_types::call::{Arguments, Function};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Database;
+use ringlane_types::key_event::KeyspaceEvents;
 
 /// A command for the node whose answer is data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,18 +18,84 @@ pub enum RespQuery<'b> {
     /// CLIENT LIST and CLIENT KILL, with valid arguments of
     /// [`ClientFilter::read`](crate::resp::ClientFilter::read).
     Clients(ClientAction, Arguments<'b>),
+    /// CLIENT PAUSE: the requests of all clients wait for so many milliseconds. CLIENT UNPAUSE: for none.
+    Pause(u32),
     /// CONFIG GET: settings whose names match one of these patterns.
     Config(Arguments<'b>),
+    /// CONFIG SET: all of this, or nothing.
+    SetConfig(ConfigChange),
+    /// WAIT: how many other nodes have each write that was acknowledged.
+    WriteCopies,
+    /// RANDOMKEY: any key of a database.
+    RandomKey(Database),
     /// INFO: the named sections, or the usual ones.
     Info(Arguments<'b>),
     /// DBSIZE: the number of items in a database.
     ItemCount(Database),
     /// SCAN: some keys of a database.
     Scan(Database, Scan<'b>),
+    /// SWAPDB: exchanges the keys of two databases.
+    SwapDatabases([Database; 2]),
     /// PUBSUB: channels with subscribers.
     Channels(ChannelQuery<'b>),
+    /// BLPOP and its like: takes an element of the first of some keys that has one, or waits.
+    Pop(PopQuery<'b>),
     /// KEYS: all keys of a database that match this pattern.
     Keys(Database, &'b [u8]),
+    /// CLUSTER KEYSLOT: the slot of this key.
+    KeySlot(&'b [u8]),
+    /// CLUSTER: what clients that choose nodes themselves need.
+    Cluster(ClusterQuery<'b>),
+    /// ACL: users and their rights.
+    Acl(AclQuery<'b>),
+}
+
+impl RespQuery<'_> {
+    /// Whether it does nothing but to answer.
+    pub fn only_reads(&self) -> bool {
+        let is_kill = matches!(self, Self::Clients(action, _) if *action != ClientAction::List);
+        !is_kill
+            && !matches!(
+                self,
+                Self::SwapDatabases(_)
+                    | Self::Pop(_)
+                    | Self::SetConfig(_)
+                    | Self::Pause(_)
+                    | Self::Acl(_)
+            )
+    }
+}
+
+/// A subcommand of ACL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AclQuery<'b> {
+    /// The user of the connection.
+    WhoAmI,
+    /// The names of all users.
+    Names,
+    /// All users with their rules.
+    Rules,
+    /// Applies rules to the user of this name.
+    Set(&'b [u8], Arguments<'b>),
+    /// Removes these users.
+    Delete(Arguments<'b>),
+    /// So many of the latest refusals.
+    Log(usize),
+    /// Forgets them.
+    ResetLog,
+}
+
+/// New values of settings that can change while the node runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConfigChange {
+    /// `maxmemory`, in bytes.
+    pub memory_bytes: Option<u64>,
+    /// `maxclients`
+    pub connections_max: Option<u32>,
+    /// `timeout`, in seconds; 0 for none.
+    pub idle_timeout_seconds: Option<u32>,
+    /// `notify-keyspace-events`
+    pub keyspace_events: Option<KeyspaceEvents>,
 }
 
 /// What is done to clients.
@@ -41,6 +109,19 @@ pub enum ClientAction {
     KillAddress,
 }
 
+/// Which element to take, and how long to wait for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PopQuery<'b> {
+    /// What takes it.
+    pub function: Function,
+    /// Where the keys are.
+    pub database: Database,
+    /// The keys.
+    pub keys: Arguments<'b>,
+    /// How long to wait, in milliseconds; 0 for ever.
+    pub millis: u64,
+}
+
 /// A step of a walk over all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scan<'b> {
@@ -48,8 +129,33 @@ pub struct Scan<'b> {
     pub cursor: u64,
     /// What keys must match.
     pub pattern: Option<&'b [u8]>,
+    /// What kind of value they must have.
+    pub value_type: Option<ValueType>,
     /// About how many keys to look at.
     pub count: u32,
+}
+
+/// CLUSTER: what to tell of nodes and slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterQuery<'b> {
+    /// SLOTS: who answers for which.
+    Slots,
+    /// SHARDS: the same by node.
+    Shards,
+    /// NODES: the same as lines.
+    Nodes,
+    /// INFO: whether somebody does for each.
+    Info,
+    /// MYID: the id of the node.
+    NodeId,
+    /// MYSHARDID: that of its shard.
+    ShardId,
+    /// COUNT-FAILURE-REPORTS: whether there is a node with this id.
+    Failures(&'b [u8]),
+    /// COUNTKEYSINSLOT: the number of a database's keys in a slot, as far as the node has them.
+    KeyCount(Database, u16),
+    /// GETKEYSINSLOT: so many of these keys at most.
+    Keys(Database, u16, u32),
 }
 
 /// PUBSUB: what to tell of the channels with subscribers.

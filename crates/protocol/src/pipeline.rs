@@ -269,12 +269,6 @@ impl Pipeline {
         self.sums.deferred > 0
     }
 
-    /// Some requests may come to happen later than those behind them.
-    #[inline]
-    pub fn is_loose(&self) -> bool {
-        !self.loose.is_empty()
-    }
-
     /// Whether a request of this order must not be made before all requests here have been.
     #[inline]
     pub fn conflicts(&self, order: Order) -> bool {
@@ -295,6 +289,7 @@ impl Pipeline {
     /// it may come back undone because of that.
     #[inline]
     pub fn reserve_allowed(&mut self, reply: &Reply<'_>, allowed: Allowed, order: Order) -> u32 {
+        debug_assert!(reply.key.len() <= u8::MAX as usize, "only memcached's answers repeat keys");
         let sequence = self.first.wrapping_add(self.slots.len() as u32);
         let begin = self.dropped + self.bytes.len();
         self.bytes.extend_from_slice(reply.key);

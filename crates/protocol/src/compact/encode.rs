@@ -137,6 +137,7 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
         Response::NotStored | Response::NotCreated => (Status::NotStored, Facts::default()),
         Response::Exists => (Status::Exists, Facts::default()),
         Response::NonNumeric => (Status::NonNumeric, Facts::default()),
+        Response::WrongType => (Status::Invalid, explained(b"the value is of another type")),
         Response::TooLarge => (Status::TooLarge, Facts::default()),
         Response::OutOfMemory => (Status::OutOfMemory, Facts::default()),
         Response::QuorumNotReached { needed, reached } => {
@@ -146,17 +147,21 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
         }
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Uncertain => {
-            let value = Some(Value::Whole(b"the node that keeps the key went away"));
-            (Status::Unavailable, Facts { value, ..Facts::default() })
+            (Status::Unavailable, explained(b"the node that keeps the key went away"))
         }
+        Response::Forbidden => (Status::NotAllowed, explained(b"permission denied")),
         Response::Busy => {
-            let value = Some(Value::Whole(b"too much waits for other nodes, not performed"));
-            (Status::Unavailable, Facts { value, ..Facts::default() })
+            (Status::Unavailable, explained(b"too much waits for other nodes, not performed"))
         }
     };
     if !is_silent(form, status) {
         write(form, status, &facts, out);
     }
+}
+
+/// An answer that explains a failure to people.
+fn explained(text: &[u8]) -> Facts<'_> {
+    Facts { value: Some(Value::Whole(text)), ..Facts::default() }
 }
 
 /// Writes the one answer to a request of several entries: the number of keys, and the first failure if
@@ -171,6 +176,7 @@ pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut 
         Some(Failure::TooLarge) => Status::TooLarge,
         Some(Failure::OutOfMemory) => Status::OutOfMemory,
         Some(Failure::QuorumNotReached { .. }) => Status::QuorumNotReached,
+        Some(Failure::Forbidden) => Status::NotAllowed,
         Some(Failure::Uncertain | Failure::Busy) => Status::Unavailable,
     };
     let count = gathered.count.to_le_bytes();
@@ -188,6 +194,7 @@ pub fn encode_admin(form: CompactForm, answer: AdminAnswer, out: &mut impl Outpu
         AdminAnswer::DetailNotAllowed | AdminAnswer::CacheDumpNotAllowed => {
             (Status::NotAllowed, "listing keys is switched off")
         }
+        AdminAnswer::Forbidden(_) => (Status::NotAllowed, "permission denied"),
         AdminAnswer::LoginRefused => (Status::Unauthenticated, "wrong user or password"),
         AdminAnswer::Unknown => (Status::Invalid, "no such statistics"),
         // Only text commands have other outcomes.

@@ -199,76 +199,76 @@ opcodes! {
     /// Describes the server, for clients that route keys to cores.
     Hello "HELLO" = 0x82, Node, access None, in CONNECTION,
         key NO_KEY, value (0, HELLO_BYTES_MAX), allowed 0, needed 0;
-    /// Nothing; its answer follows those of all earlier requests.
+    /// Does nothing; its answer follows those of all earlier requests.
     Noop "NOOP" = 0x83, Node, access None, in CONNECTION,
         key NO_KEY, value NO_VALUE, allowed 0, needed 0;
-    /// Choose the database of all later requests.
+    /// Selects the database of all later requests.
     Select "SELECT" = 0x84, Node, access None, in CONNECTION,
         key NO_KEY, value (1, 1), allowed 0, needed 0;
-    /// Read a value.
+    /// Reads a value.
     Get "GET" = 0x88, Read, access Read, in READ,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
-    /// Read several values.
+    /// Reads several values.
     Mget "MGET" = 0x89, ReadMany, access Read, in READ,
         key NO_KEY, value ENTRIES, allowed KEYED, needed 0;
-    /// Read a value and give it a new deadline.
+    /// Reads a value and gives it a new deadline.
     Gat "GAT" = 0x8a, Read, access Write, in READ_WRITE,
         key KEY, value NO_VALUE, allowed KEYED, needed TTL;
-    /// Whether the item exists; not a use of it.
+    /// Reports whether an item exists; not a use of it.
     Exists "EXISTS" = 0x8b, Read, access Read, in READ_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
-    /// The remaining time of an item; not a use of it.
+    /// Returns the remaining TTL of an item; not a use of it.
     Ttl "TTL" = 0x8c, Read, access Read, in READ_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
-    /// Store a value.
+    /// Stores a value.
     Set "SET" = 0x90, Store, access Overwrite to Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | CLIENT_FLAGS | TTL | VERSION, needed 0;
-    /// Store several values.
+    /// Stores several values.
     Mset "MSET" = 0x91, StoreMany, access Overwrite to Write, in WRITE,
         key NO_KEY, value ENTRIES, allowed KEYED | SUMMARY, needed 0;
-    /// Store a value if there is none.
+    /// Stores a value if there is none.
     Add "ADD" = 0x92, Store, access Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | CLIENT_FLAGS | TTL, needed 0;
-    /// Store a value if there is one.
+    /// Stores a value if there is one.
     Replace "REPLACE" = 0x93, Store, access Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | CLIENT_FLAGS | TTL | VERSION, needed 0;
-    /// Append to a value.
+    /// Appends to a value.
     Append "APPEND" = 0x94, Store, access Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | VERSION, needed 0;
-    /// Prepend to a value.
+    /// Prepends to a value.
     Prepend "PREPEND" = 0x95, Store, access Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | VERSION, needed 0;
-    /// Store a value if the item still has the given version.
+    /// Stores a value if the item still has the given version.
     Cas "CAS" = 0x96, Store, access Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | CLIENT_FLAGS | TTL, needed VERSION;
-    /// Remove an item.
+    /// Removes an item.
     Delete "DELETE" = 0x98, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED | VERSION, needed 0;
-    /// Add to a decimal number.
+    /// Adds to a decimal number.
     Incr "INCR" = 0x99, Write, access Write, in WRITE,
         key KEY, value NUMBERS, allowed KEYED | TTL | VERSION, needed 0;
-    /// Subtract from a decimal number, down to 0.
+    /// Subtracts from a decimal number, down to 0.
     Decr "DECR" = 0x9a, Write, access Write, in WRITE,
         key KEY, value NUMBERS, allowed KEYED | TTL | VERSION, needed 0;
-    /// Give an item a new deadline; counts as a use of it.
+    /// Gives an item a new deadline; counts as a use of it.
     Touch "TOUCH" = 0x9b, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed TTL;
-    /// Give an item a new deadline; not a use of it.
+    /// Gives an item a new deadline; not a use of it.
     Expire "EXPIRE" = 0x9c, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed TTL;
-    /// Remove an item's deadline; not a use of it.
+    /// Removes an item's deadline; not a use of it.
     Persist "PERSIST" = 0x9d, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
-    /// Remove several items.
+    /// Removes several items.
     Mdelete "MDELETE" = 0x9e, WriteMany, access Write, in WRITE_KEY,
         key NO_KEY, value ENTRIES, allowed KEYED | SUMMARY, needed 0;
-    /// Read a value and remove the item.
+    /// Reads a value and removes the item.
     GetDel "GETDEL" = 0x9f, Call(Function::GetDel), access Write, in WRITE,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
-    /// Invalidate everything, now or later.
+    /// Invalidates everything, now or later.
     Flush "FLUSH" = 0xa0, Node, access None, in FLUSH,
         key NO_KEY, value NO_VALUE, allowed TTL | QUIET, needed 0;
-    /// Statistics, one answer each.
+    /// Returns statistics, one answer each.
     Stats "STATS" = 0xa1, Node, access None, in ADMIN,
         key KEY_IF_ANY, value NO_VALUE, allowed 0, needed 0;
 }

@@ -3,11 +3,12 @@
 
 use crate::login_step::LOGIN_BYTES_MAX;
 use crate::pieces::asked;
-use crate::{Decoder, Limits, Protocols, Reply, ReplyForm, Step, compact};
+use crate::{Context, Decoder, Limits, Protocols, Reply, ReplyForm, Step, compact};
 use bumpalo::Bump;
 use proptest::prelude::*;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::users::Credentials;
+use ringlane_types::users::{Rights, User};
 
 const LOGIN: &str = "LogIn { credentials: Credentials(alice, ..)";
 
@@ -135,13 +136,13 @@ fn let_in(decoder: &mut Decoder, input: &[u8]) -> Vec<String> {
     let (limits, scratch) = (Limits::default(), Bump::new());
     let now = crate::pieces::NOW;
     let hash_secret = &HashSecret::of_seed(1);
-    let context = crate::Context { limits: &limits, now, hash_secret, scratch: &scratch };
+    let context = Context { limits: &limits, now, hash_secret, scratch: &scratch };
     let (mut at, mut seen) = (0, Vec::new());
     while at < input.len() {
         match decoder.next(&input[at..], &context) {
             Step::Admin { consumed, command, reply: Reply { form, .. } } => {
                 if let crate::AdminCommand::LogIn { client_name, .. } = command {
-                    decoder.admit(form, client_name);
+                    decoder.admit(User::new(b"alice", Rights::all().into()), form, client_name);
                     assert!(!decoder.is_stranger());
                 }
                 seen.push(format!("{command:?} {form:?}"));
@@ -202,6 +203,28 @@ fn redis_protocol_logs_in_and_out() {
         assert!(say("GET a").starts_with("-NOAUTH"));
         assert!(say("AUTH secret").contains("Credentials(default, ..)"));
         assert_eq!(say("CLIENT GETNAME"), "$-1\\r\\n");
+    }
+}
+
+#[test]
+fn who_ends_without_having_logged_in_stays_a_stranger() {
+    let (limits, scratch, hash_secret) = (Limits::default(), Bump::new(), HashSecret::of_seed(1));
+    let now = crate::pieces::NOW;
+    let context = Context { limits: &limits, now, hash_secret: &hash_secret, scratch: &scratch };
+    let get = packet(0, b"key", b"");
+    let ends: [(&[u8], Protocols); 6] = [
+        (b"*1\r\n$4\r\nQUIT\r\n", Protocols::All),
+        (b"*11\r\n", Protocols::All),
+        (b"POST / HTTP/1.1\r\n", Protocols::Redis),
+        (b"set a 0 0 9999\r\n", Protocols::All),
+        (&get, Protocols::All),
+        (&[0x88; 12], Protocols::All),
+    ];
+    for (input, protocols) in ends {
+        let mut decoder = Decoder::of(protocols, true);
+        decoder.next(input, &context);
+        assert!(matches!(decoder.next(b"\n", &context), Step::Close), "{input:?}");
+        assert!(decoder.is_stranger(), "{input:?}");
     }
 }
 

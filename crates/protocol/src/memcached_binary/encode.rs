@@ -33,11 +33,13 @@ pub fn encode(
         Response::Exists => Status::Exists,
         Response::NotFound => Status::NotFound,
         Response::NonNumeric => Status::NonNumeric,
+        Response::WrongType => Status::InvalidArguments,
         Response::QuorumNotReached { .. } | Response::Uncertain | Response::Busy => {
             Status::Temporary
         }
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Data(_) => unreachable!("no command here calls a function"),
+        Response::Forbidden => Status::AuthError,
         Response::TooLarge => Status::TooLarge,
         Response::OutOfMemory if matches!(command, Some(Command::Incr | Command::Decr)) => {
             return write_error(form, Status::OutOfMemory, "Out of memory incrementing value", out);
@@ -61,6 +63,7 @@ pub fn encode_admin(form: MemcachedBinaryForm, answer: AdminAnswer, out: &mut im
         AdminAnswer::Done | AdminAnswer::StatsReset => return write_success(form, 0, b"", out),
         AdminAnswer::LoggedIn => return write_success(form, 0, b"Authenticated", out),
         AdminAnswer::LoginRefused
+        | AdminAnswer::Forbidden(_)
         | AdminAnswer::FlushNotAllowed
         | AdminAnswer::DetailNotAllowed
         | AdminAnswer::CacheDumpNotAllowed => Status::AuthError,

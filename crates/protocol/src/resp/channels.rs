@@ -3,6 +3,7 @@
 use super::{RespCommand, RespForm};
 use crate::Output;
 use crate::line_buffer::LineBuffer;
+use ringlane_types::call::Arguments;
 use ringlane_types::channel::ChannelKind;
 
 /// What a connection wants of channels. Its core performs it at once, behind unanswered requests.
@@ -14,8 +15,10 @@ pub enum ChannelCommand<'b> {
     Unsubscribe(ChannelKind, &'b [u8]),
     /// End all subscriptions of a kind.
     UnsubscribeAll(ChannelKind),
-    /// End all subscriptions of any kind without a word: RESET.
+    /// End all subscriptions of any kind without a word, and tell of no more changes: RESET.
     Forget,
+    /// Tell of changes of keys: CLIENT TRACKING.
+    Track(Tracking<'b>),
     /// Send a message to all subscribers of a channel.
     Publish {
         /// [`ChannelKind::Channel`] or [`ChannelKind::Shard`].
@@ -25,6 +28,33 @@ pub enum ChannelCommand<'b> {
         /// The message.
         message: &'b [u8],
     },
+}
+
+/// Of which changes a client hears.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TrackingMode {
+    /// None.
+    #[default]
+    Off,
+    /// Those of keys that it has read.
+    Reads,
+    /// Those of keys that it has read by commands behind CLIENT CACHING YES.
+    OptIn,
+    /// Those of keys that it has read, but for commands behind CLIENT CACHING NO.
+    OptOut,
+    /// Those of all keys with certain prefixes.
+    Broadcast,
+}
+
+/// What a client wants by CLIENT TRACKING.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tracking<'b> {
+    /// Of which changes it is told.
+    pub mode: TrackingMode,
+    /// It is not told of its own.
+    pub no_loop: bool,
+    /// More prefixes of keys, for [`TrackingMode::Broadcast`].
+    pub prefixes: Arguments<'b>,
 }
 
 /// Writes the confirmation of a subscription or of its end. `name` is absent if there was none to end;

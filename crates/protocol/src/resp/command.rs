@@ -7,8 +7,15 @@
 //! A subcommand is a command with a row of its own, `CLIENT|KILL`, since its keys, its number of words and
 //! what a user must be allowed differ from those of its siblings. The row of the command above it says only
 //! that there are some.
+//!
+//! Longer than 600 lines: a row for each command, in one place.
 
-use crate::categories::{ADMIN, CONNECTION, FLUSH, READ, READ_KEY, WRITE, WRITE_KEY};
+use crate::categories::{
+    ADMIN, CONNECTION, FLUSH, READ, READ_BITS, READ_HASH, READ_KEY, READ_LIST, READ_SET, READ_SLOW,
+    READ_SORTED_SET, RESTORE, SCAN, WAIT_LIST, WAIT_SORTED_SET, WRITE, WRITE_BITS, WRITE_HASH,
+    WRITE_KEY, WRITE_LIST, WRITE_SET, WRITE_SORTED_SET,
+};
+use ringlane_types::ValueType;
 use ringlane_types::call::Function;
 use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys};
 
@@ -111,16 +118,29 @@ impl RespCommand {
     }
 
     /// Whether another word says what is to be done.
-    pub fn has_subcommands(self) -> bool {
+    pub(crate) fn has_subcommands(self) -> bool {
         matches!(
             self,
-            Self::Client
+            Self::Acl
+                | Self::Client
+                | Self::Cluster
                 | Self::Command
                 | Self::Config
+                | Self::Latency
                 | Self::Memory
+                | Self::Module
                 | Self::Object
                 | Self::PubSub
+                | Self::SlowLog
         )
+    }
+
+    /// Whether its answer may be a list of pairs.
+    pub(crate) fn lists_pairs(self) -> bool {
+        self.spec().function.is_some_and(|function| {
+            matches!(function.value_type(), ValueType::Hash | ValueType::SortedSet)
+                && !matches!(function, Function::HScan | Function::ZScan)
+        })
     }
 
     /// Whether it is one of another command.
@@ -159,14 +179,12 @@ impl RespCommandSpec {
     }
 }
 
-const READ_BITS: Categories = Categories::READ.and(Categories::BITMAP).and(Categories::SLOW);
-const WRITE_BITS: Categories = Categories::WRITE.and(Categories::BITMAP).and(Categories::SLOW);
-const SCAN: Categories = Categories::READ.and(Categories::KEYSPACE).and(Categories::SLOW);
 const TRANSACTION: Categories = Categories::TRANSACTION.and(Categories::FAST);
 /// Has subcommands, which say what is needed.
 const ABOVE: Categories = Categories::SLOW;
 const CLIENTS: Categories = ADMIN.and(Categories::CONNECTION);
 const PUBSUB: Categories = Categories::PUBSUB.and(Categories::SLOW);
+const WAITED: Keys = Keys::from(1, -2, 1);
 const PAIRS: Keys = Keys::from(1, -1, 2);
 const TWO: Keys = Keys::from(1, 2, 1);
 
@@ -177,9 +195,9 @@ commands! {
     Set b"SET" -3 "KEY VALUE [NX|XX|IFEQ VALUE] [GET] [EX|PX|EXAT|PXAT TIME|KEEPTTL]", Overwrite to Write, Keys::FIRST, Each, WRITE;
     /// Stores a value if the key has none.
     SetNx b"SETNX" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE;
-    /// Stores a value for so many seconds.
+    /// Stores a value with a TTL in seconds.
     SetEx b"SETEX" 4 "KEY SECONDS VALUE", Overwrite, Keys::FIRST, Each, WRITE;
-    /// Stores a value for so many milliseconds.
+    /// Stores a value with a TTL in milliseconds.
     PSetEx b"PSETEX" 4 "KEY MILLISECONDS VALUE", Overwrite, Keys::FIRST, Each, WRITE;
     /// Stores a value and returns the old one.
     GetSet b"GETSET" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE;
@@ -190,7 +208,7 @@ commands! {
     /// Appends to a value.
     Append b"APPEND" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE;
     /// Returns the length of a value.
-    StrLen b"STRLEN" 2 "KEY", Read, Keys::FIRST, Each, READ;
+    StrLen b"STRLEN" 2 "KEY", Read, Keys::FIRST, Each, READ => StrLen;
     /// Returns the XXH3 hash of a value in hexadecimal digits.
     Digest b"DIGEST" 2 "KEY", Read, Keys::FIRST, Each, READ => Digest;
     /// Returns a part of a value.
@@ -207,10 +225,14 @@ commands! {
     IncrBy b"INCRBY" 3 "KEY NUMBER", Write, Keys::FIRST, Each, WRITE => IncrBy;
     /// Subtracts from a number.
     DecrBy b"DECRBY" 3 "KEY NUMBER", Write, Keys::FIRST, Each, WRITE;
+    /// Adds to a number within bounds and sets when it expires: a rate limiter.
+    IncrEx b"INCREX" -2 "KEY [BYINT|BYFLOAT NUMBER] [LBOUND NUMBER] [UBOUND NUMBER] [SATURATE] [EX|PX|EXAT|PXAT TIME [ENX]|PERSIST]", Write, Keys::FIRST, Each, WRITE;
     /// Adds to a decimal number.
     IncrByFloat b"INCRBYFLOAT" 3 "KEY NUMBER", Write, Keys::FIRST, Each, WRITE => IncrByFloat;
     /// Returns the values of several keys.
     MGet b"MGET" -2 "KEY...", Read, Keys::ALL, List, READ;
+    /// Returns the longest common subsequence of two values.
+    Lcs b"LCS" -3 "KEY KEY [LEN] [IDX] [MINMATCHLEN BYTES] [WITHMATCHLEN]", Read, TWO, All, READ_SLOW;
     /// Stores several values.
     MSet b"MSET" -3 "KEY VALUE...", Overwrite, PAIRS, All, WRITE;
     /// Stores several values if none of the keys has one.
@@ -223,7 +245,7 @@ commands! {
     BitCount b"BITCOUNT" -2 "KEY [START END [BYTE|BIT]]", Read, Keys::FIRST, Each, READ_BITS => BitCount;
     /// Finds the first bit that is set, or is not.
     BitPos b"BITPOS" -3 "KEY 0|1 [START [END [BYTE|BIT]]]", Read, Keys::FIRST, Each, READ_BITS => BitPos;
-    /// Combines the bits of several values, and stores what comes of it.
+    /// Combines values bit by bit and stores the result.
     BitOp b"BITOP" -4 "AND|OR|XOR|NOT KEY KEY...", Write, Keys::from(2, -1, 1), All, WRITE_BITS;
     /// Reads and changes numbers of any width within a value.
     BitField b"BITFIELD" -2 "KEY [OVERFLOW WRAP|SAT|FAIL] [GET TYPE OFFSET|SET TYPE OFFSET NUMBER|INCRBY TYPE OFFSET NUMBER]...", Write, Keys::FIRST, Each, WRITE_BITS => BitField;
@@ -237,50 +259,58 @@ commands! {
     DelIfEq b"DELIFEQ" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE_KEY => DelIfEq;
     /// Counts the keys that exist.
     Exists b"EXISTS" -2 "KEY...", Read, Keys::ALL, Sum, READ_KEY;
-    /// Uses keys, so that they stay longer.
+    /// Marks keys as recently used.
     Touch b"TOUCH" -2 "KEY...", Read, Keys::ALL, Sum, READ_KEY;
-    /// Gives a key another name, in place of what has that name.
+    /// Renames a key, replacing any key that has the new name.
     Rename b"RENAME" 3 "KEY KEY", Write, TWO, All, WRITE_KEY;
-    /// Gives a key another name, unless something has that name.
+    /// Renames a key unless the new name is taken.
     RenameNx b"RENAMENX" 3 "KEY KEY", Write, TWO, All, WRITE_KEY;
-    /// Stores the value of a key under another one too.
+    /// Copies the value of a key to another key.
     Copy b"COPY" -3 "KEY KEY [DB NUMBER] [REPLACE]", Write, TWO, All, WRITE_KEY;
-    /// Moves a key to another database, unless it has one there.
+    /// Moves a key to another database unless it exists there.
     Move b"MOVE" 3 "KEY DATABASE", Write, Keys::FIRST, Each, WRITE_KEY;
+    /// Returns a value with what belongs to it, for RESTORE.
+    Dump b"DUMP" 2 "KEY", Read, Keys::FIRST, Each, SCAN;
+    /// Stores what DUMP has returned.
+    Restore b"RESTORE" -4 "KEY MILLISECONDS PAYLOAD [REPLACE] [ABSTTL] [IDLETIME SECONDS] [FREQ NUMBER]", Write, Keys::FIRST, Each, RESTORE;
     /// Returns the type of a value.
     Type b"TYPE" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
     /// Describes values.
     Object b"OBJECT" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Tells what memory is used for.
+    /// Reports memory usage.
     Memory b"MEMORY" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Has a key expire after so many seconds.
+    /// Sets the TTL of a key in seconds.
     Expire b"EXPIRE" -3 "KEY SECONDS [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
-    /// Has a key expire after so many milliseconds.
+    /// Sets the TTL of a key in milliseconds.
     PExpire b"PEXPIRE" -3 "KEY MILLISECONDS [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
-    /// Has a key expire at this second since 1970.
+    /// Sets when a key expires, as a Unix time in seconds.
     ExpireAt b"EXPIREAT" -3 "KEY SECOND [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
-    /// Has a key expire at this millisecond since 1970.
+    /// Sets when a key expires, as a Unix time in milliseconds.
     PExpireAt b"PEXPIREAT" -3 "KEY MILLISECOND [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
-    /// Has a key live forever.
+    /// Removes the TTL of a key.
     Persist b"PERSIST" 2 "KEY", Write, Keys::FIRST, Each, WRITE_KEY => Persist;
-    /// Returns the seconds that a key has left.
+    /// Returns the remaining TTL of a key in seconds.
     Ttl b"TTL" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
-    /// Returns the milliseconds that a key has left.
+    /// Returns the remaining TTL of a key in milliseconds.
     PTtl b"PTTL" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
-    /// Returns the second since 1970 at which a key expires.
+    /// Returns when a key expires, as a Unix time in seconds.
     ExpireTime b"EXPIRETIME" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
-    /// Returns the millisecond since 1970 at which a key expires.
+    /// Returns when a key expires, as a Unix time in milliseconds.
     PExpireTime b"PEXPIRETIME" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
     /// Returns the number of keys.
     DbSize b"DBSIZE" 1 "", None, Keys::NONE, Each, READ_KEY;
     /// Returns the keys that match a pattern.
     Keys b"KEYS" 2 "PATTERN", None, Keys::NONE, Each, SCAN.and(Categories::DANGEROUS);
-    /// Returns some keys, and where to go on.
-    Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE string]", None, Keys::NONE, Each, SCAN;
+    /// Iterates over the keys: returns some of them and the next cursor.
+    Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None, Keys::NONE, Each, SCAN;
+    /// Returns a random key.
+    RandomKey b"RANDOMKEY" 1 "", None, Keys::NONE, Each, READ_KEY;
     /// Removes all keys.
     FlushDb b"FLUSHDB" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH;
     /// Removes all keys.
     FlushAll b"FLUSHALL" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH;
+    /// Exchanges the keys of two databases.
+    SwapDb b"SWAPDB" 3 "NUMBER NUMBER", None, Keys::NONE, Each, FLUSH;
     /// Sends a message to the subscribers of a channel, and returns their number.
     Publish b"PUBLISH" 3 "CHANNEL MESSAGE", None, Keys::NONE, Sum, PUBSUB;
     /// Sends a message to the subscribers of a shard channel, and returns their number.
@@ -299,35 +329,35 @@ commands! {
     SUnsubscribe b"SUNSUBSCRIBE" -1 "[CHANNEL...]", None, Keys::NONE, Each, PUBSUB;
     /// Describes channels that have subscribers.
     PubSub b"PUBSUB" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Begins a transaction: further commands wait for EXEC.
+    /// Starts a transaction: further commands are queued until EXEC.
     Multi b"MULTI" 1 "", None, Keys::NONE, Each, TRANSACTION;
-    /// Performs the commands since MULTI as one.
+    /// Executes the commands since MULTI atomically.
     Exec b"EXEC" 1 "", None, Keys::NONE, Each, TRANSACTION;
-    /// Forgets the commands since MULTI.
+    /// Discards the commands since MULTI.
     Discard b"DISCARD" 1 "", None, Keys::NONE, Each, TRANSACTION;
-    /// Lets EXEC perform nothing if one of these keys has changed.
+    /// Makes the next EXEC do nothing if one of these keys has changed by then.
     Watch b"WATCH" -2 "KEY...", Read, Keys::ALL, All, TRANSACTION;
     /// Forgets the keys of WATCH.
     Unwatch b"UNWATCH" 1 "", None, Keys::NONE, Each, TRANSACTION;
-    /// Answers PONG, or what it is given.
+    /// Returns PONG, or its argument.
     Ping b"PING" -1 "[MESSAGE]", None, Keys::NONE, Each, CONNECTION;
-    /// Answers what it is given.
+    /// Returns its argument.
     Echo b"ECHO" 2 "MESSAGE", None, Keys::NONE, Each, CONNECTION;
-    /// Chooses the protocol's version, and describes the server.
+    /// Selects the protocol version and describes the server.
     Hello b"HELLO" -1 "[2|3 [AUTH USER PASSWORD] [SETNAME NAME]]", None, Keys::NONE, Each, CONNECTION;
-    /// Names the user of the connection.
+    /// Logs in.
     Auth b"AUTH" -2 "[USER] PASSWORD", None, Keys::NONE, Each, CONNECTION;
-    /// Chooses a database.
+    /// Selects the database of the connection.
     Select b"SELECT" 2 "NUMBER", None, Keys::NONE, Each, CONNECTION;
     /// Closes the connection.
     Quit b"QUIT" -1 "", None, Keys::NONE, Each, CONNECTION;
-    /// Makes the connection as new.
+    /// Resets the connection to its initial state.
     Reset b"RESET" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes, names or closes connections.
     Client b"CLIENT" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Lets a cluster's connection read from replicas: it always may.
+    /// Allows reads from replicas. They are always allowed, so it has no effect.
     ReadOnly b"READONLY" 1 "", None, Keys::NONE, Each, CONNECTION;
-    /// Ends what READONLY has begun.
+    /// Reverts READONLY. It has no effect.
     ReadWrite b"READWRITE" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes commands.
     Command b"COMMAND" -1 "", None, Keys::NONE, Each, CONNECTION;
@@ -335,14 +365,160 @@ commands! {
     Time b"TIME" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes the server.
     Info b"INFO" -1 "[SECTION...]", None, Keys::NONE, Each, Categories::SLOW.and(Categories::DANGEROUS);
-    /// Tells how the server is set up.
+    /// Returns the role of the server, which is always `master`.
+    Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN;
+    /// Returns how many other nodes have acknowledged writes.
+    Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE;
+    /// Describes the cluster to clients that choose nodes themselves.
+    Cluster b"CLUSTER" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Reports slow commands; none are recorded.
+    SlowLog b"SLOWLOG" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Reports latency spikes; none are recorded.
+    Latency b"LATENCY" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Reports loaded modules; there are none.
+    Module b"MODULE" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Reports settings.
     Config b"CONFIG" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Shows and changes users.
+    Acl b"ACL" -2 "", None, Keys::NONE, Each, ABOVE;
 
+    /// Adds to the beginning of a list.
+    LPush b"LPUSH" -3 "KEY VALUE...", Write, Keys::FIRST, Each, WRITE_LIST => LPush;
+    /// Adds to the end of a list.
+    RPush b"RPUSH" -3 "KEY VALUE...", Write, Keys::FIRST, Each, WRITE_LIST => RPush;
+    /// Adds to the beginning of a list if there is one.
+    LPushX b"LPUSHX" -3 "KEY VALUE...", Write, Keys::FIRST, Each, WRITE_LIST => LPushX;
+    /// Adds to the end of a list if there is one.
+    RPushX b"RPUSHX" -3 "KEY VALUE...", Write, Keys::FIRST, Each, WRITE_LIST => RPushX;
+    /// Takes the first elements of a list.
+    LPop b"LPOP" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_LIST => LPop;
+    /// Takes the last elements of a list.
+    RPop b"RPOP" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_LIST => RPop;
+    /// Returns the length of a list.
+    LLen b"LLEN" 2 "KEY", Read, Keys::FIRST, Each, READ_LIST => LLen;
+    /// Returns an element of a list.
+    LIndex b"LINDEX" 3 "KEY INDEX", Read, Keys::FIRST, Each, READ_LIST => LIndex;
+    /// Returns a part of a list.
+    LRange b"LRANGE" 4 "KEY FIRST LAST", Read, Keys::FIRST, Each, READ_LIST => LRange;
+    /// Replaces an element of a list.
+    LSet b"LSET" 4 "KEY INDEX VALUE", Write, Keys::FIRST, Each, WRITE_LIST => LSet;
+    /// Adds to a list beside an element.
+    LInsert b"LINSERT" 5 "KEY BEFORE|AFTER VALUE VALUE", Write, Keys::FIRST, Each, WRITE_LIST => LInsert;
+    /// Removes elements with a value from a list.
+    LRem b"LREM" 4 "KEY COUNT VALUE", Write, Keys::FIRST, Each, WRITE_LIST => LRem;
+    /// Removes all but a part of a list.
+    LTrim b"LTRIM" 4 "KEY FIRST LAST", Write, Keys::FIRST, Each, WRITE_LIST => LTrim;
+    /// Finds elements of a list.
+    LPos b"LPOS" -3 "KEY VALUE [RANK NUMBER] [COUNT NUMBER] [MAXLEN NUMBER]", Read, Keys::FIRST, Each, READ_LIST => LPos;
+    /// Stores fields of a hash.
+    HSet b"HSET" -4 "KEY FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_HASH => HSet;
+    /// Stores a field of a hash if there is none.
+    HSetNx b"HSETNX" 4 "KEY FIELD VALUE", Write, Keys::FIRST, Each, WRITE_HASH => HSetNx;
+    /// Stores fields of a hash.
+    HMSet b"HMSET" -4 "KEY FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_HASH => HMSet;
+    /// Returns a field of a hash.
+    HGet b"HGET" 3 "KEY FIELD", Read, Keys::FIRST, Each, READ_HASH => HGet;
+    /// Returns fields of a hash.
+    HMGet b"HMGET" -3 "KEY FIELD...", Read, Keys::FIRST, Each, READ_HASH => HMGet;
+    /// Returns a whole hash.
+    HGetAll b"HGETALL" 2 "KEY", Read, Keys::FIRST, Each, READ_HASH => HGetAll;
+    /// Returns the names of the fields of a hash.
+    HKeys b"HKEYS" 2 "KEY", Read, Keys::FIRST, Each, READ_HASH => HKeys;
+    /// Returns the values of the fields of a hash.
+    HVals b"HVALS" 2 "KEY", Read, Keys::FIRST, Each, READ_HASH => HVals;
+    /// Returns the number of fields of a hash.
+    HLen b"HLEN" 2 "KEY", Read, Keys::FIRST, Each, READ_HASH => HLen;
+    /// Tells whether a hash has a field.
+    HExists b"HEXISTS" 3 "KEY FIELD", Read, Keys::FIRST, Each, READ_HASH => HExists;
+    /// Removes fields of a hash.
+    HDel b"HDEL" -3 "KEY FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HDel;
+    /// Returns the length of a field of a hash.
+    HStrLen b"HSTRLEN" 3 "KEY FIELD", Read, Keys::FIRST, Each, READ_HASH => HStrLen;
+    /// Adds to a number in a hash.
+    HIncrBy b"HINCRBY" 4 "KEY FIELD NUMBER", Write, Keys::FIRST, Each, WRITE_HASH => HIncrBy;
+    /// Adds to a decimal number in a hash.
+    HIncrByFloat b"HINCRBYFLOAT" 4 "KEY FIELD NUMBER", Write, Keys::FIRST, Each, WRITE_HASH => HIncrByFloat;
+    /// Returns random fields of a hash.
+    HRandField b"HRANDFIELD" -2 "KEY [COUNT [WITHVALUES]]", Read, Keys::FIRST, Each, READ_HASH => HRandField;
+    /// Iterates over the fields of a hash.
+    HScan b"HSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER] [NOVALUES]", Read, Keys::FIRST, Each, READ_HASH => HScan;
+    /// Adds members to a set.
+    SAdd b"SADD" -3 "KEY MEMBER...", Write, Keys::FIRST, Each, WRITE_SET => SAdd;
+    /// Removes members of a set.
+    SRem b"SREM" -3 "KEY MEMBER...", Write, Keys::FIRST, Each, WRITE_SET => SRem;
+    /// Tells whether a set has a member.
+    SIsMember b"SISMEMBER" 3 "KEY MEMBER", Read, Keys::FIRST, Each, READ_SET => SIsMember;
+    /// Tells which members a set has.
+    SMIsMember b"SMISMEMBER" -3 "KEY MEMBER...", Read, Keys::FIRST, Each, READ_SET => SMIsMember;
+    /// Returns the number of members of a set.
+    SCard b"SCARD" 2 "KEY", Read, Keys::FIRST, Each, READ_SET => SCard;
+    /// Returns all members of a set.
+    SMembers b"SMEMBERS" 2 "KEY", Read, Keys::FIRST, Each, READ_SET => SMembers;
+    /// Takes random members of a set.
+    SPop b"SPOP" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_SET => SPop;
+    /// Returns random members of a set.
+    SRandMember b"SRANDMEMBER" -2 "KEY [COUNT]", Read, Keys::FIRST, Each, READ_SET => SRandMember;
+    /// Iterates over the members of a set.
+    SScan b"SSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER]", Read, Keys::FIRST, Each, READ_SET => SScan;
+    /// Adds members to a sorted set, or changes their scores.
+    ZAdd b"ZADD" -4 "KEY [NX|XX] [GT|LT] [CH] [INCR] SCORE MEMBER...", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZAdd;
+    /// Adds to the score of a member of a sorted set.
+    ZIncrBy b"ZINCRBY" 4 "KEY NUMBER MEMBER", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZIncrBy;
+    /// Removes members of a sorted set.
+    ZRem b"ZREM" -3 "KEY MEMBER...", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZRem;
+    /// Returns the number of members of a sorted set.
+    ZCard b"ZCARD" 2 "KEY", Read, Keys::FIRST, Each, READ_SORTED_SET => ZCard;
+    /// Returns the score of a member of a sorted set.
+    ZScore b"ZSCORE" 3 "KEY MEMBER", Read, Keys::FIRST, Each, READ_SORTED_SET => ZScore;
+    /// Returns the scores of members of a sorted set.
+    ZMScore b"ZMSCORE" -3 "KEY MEMBER...", Read, Keys::FIRST, Each, READ_SORTED_SET => ZMScore;
+    /// Returns the rank of a member of a sorted set.
+    ZRank b"ZRANK" -3 "KEY MEMBER [WITHSCORE]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRank;
+    /// Returns the rank of a member of a sorted set, from its end.
+    ZRevRank b"ZREVRANK" -3 "KEY MEMBER [WITHSCORE]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRevRank;
+    /// Counts the members of a sorted set within a range of scores.
+    ZCount b"ZCOUNT" 4 "KEY MIN MAX", Read, Keys::FIRST, Each, READ_SORTED_SET => ZCount;
+    /// Counts the members of a sorted set within a range of names.
+    ZLexCount b"ZLEXCOUNT" 4 "KEY MIN MAX", Read, Keys::FIRST, Each, READ_SORTED_SET => ZLexCount;
+    /// Returns a range of a sorted set.
+    ZRange b"ZRANGE" -4 "KEY START STOP [BYSCORE|BYLEX] [REV] [LIMIT OFFSET COUNT] [WITHSCORES]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRange;
+    /// Returns the members of a sorted set within a range of scores.
+    ZRangeByScore b"ZRANGEBYSCORE" -4 "KEY MIN MAX [WITHSCORES] [LIMIT OFFSET COUNT]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRangeByScore;
+    /// Returns the members of a sorted set within a range of names.
+    ZRangeByLex b"ZRANGEBYLEX" -4 "KEY MIN MAX [LIMIT OFFSET COUNT]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRangeByLex;
+    /// Returns a range of a sorted set, from its end.
+    ZRevRange b"ZREVRANGE" -4 "KEY START STOP [WITHSCORES]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRevRange;
+    /// Returns the members of a sorted set within a range of scores, from its end.
+    ZRevRangeByScore b"ZREVRANGEBYSCORE" -4 "KEY MAX MIN [WITHSCORES] [LIMIT OFFSET COUNT]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRevRangeByScore;
+    /// Returns the members of a sorted set within a range of names, from its end.
+    ZRevRangeByLex b"ZREVRANGEBYLEX" -4 "KEY MAX MIN [LIMIT OFFSET COUNT]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRevRangeByLex;
+    /// Takes the members with the lowest scores of a sorted set.
+    ZPopMin b"ZPOPMIN" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZPopMin;
+    /// Takes the members with the highest scores of a sorted set.
+    ZPopMax b"ZPOPMAX" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZPopMax;
+    /// Removes a range of a sorted set.
+    ZRemRangeByRank b"ZREMRANGEBYRANK" 4 "KEY START STOP", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZRemRangeByRank;
+    /// Removes the members of a sorted set within a range of scores.
+    ZRemRangeByScore b"ZREMRANGEBYSCORE" 4 "KEY MIN MAX", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZRemRangeByScore;
+    /// Removes the members of a sorted set within a range of names.
+    ZRemRangeByLex b"ZREMRANGEBYLEX" 4 "KEY MIN MAX", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZRemRangeByLex;
+    /// Returns random members of a sorted set.
+    ZRandMember b"ZRANDMEMBER" -2 "KEY [COUNT [WITHSCORES]]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRandMember;
+    /// Iterates over the members of a sorted set.
+    ZScan b"ZSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER] [NOSCORES]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZScan;
+    /// Takes the first element of the first list that has one, and waits for it.
+    BLPop b"BLPOP" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_LIST;
+    /// Takes the last element of the first list that has one, and waits for it.
+    BRPop b"BRPOP" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_LIST;
+    /// Takes the member with the lowest score of the first sorted set that has one, and waits for it.
+    BZPopMin b"BZPOPMIN" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET;
+    /// Takes the member with the highest score of the first sorted set that has one, and waits for it.
+    BZPopMax b"BZPOPMAX" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET;
     subcommands
 
-    /// Tells how a value is kept.
+    /// Returns the encoding of a value.
     ObjectEncoding "OBJECT|ENCODING" 3 "KEY", Read, Keys::SECOND, READ_KEY;
-    /// Tells how often a value was used.
+    /// Returns how often a value was used.
     ObjectFreq "OBJECT|FREQ" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Returns the seconds since a value was used.
     ObjectIdleTime "OBJECT|IDLETIME" 3 "KEY", Read, Keys::SECOND, READ_KEY;
@@ -360,20 +536,61 @@ commands! {
     PubSubShardChannels "PUBSUB|SHARDCHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB;
     /// Returns how many subscribers shard channels have.
     PubSubShardNumSub "PUBSUB|SHARDNUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB;
-    /// Returns the number of the connection.
+    /// Returns the id of the connection.
     ClientId "CLIENT|ID" 2 "", None, Keys::NONE, CONNECTION;
     /// Describes the connection.
     ClientInfo "CLIENT|INFO" 2 "", None, Keys::NONE, CONNECTION;
     /// Returns the name of the connection.
     ClientGetName "CLIENT|GETNAME" 2 "", None, Keys::NONE, CONNECTION;
-    /// Names the connection.
+    /// Sets the name of the connection.
     ClientSetName "CLIENT|SETNAME" 3 "NAME", None, Keys::NONE, CONNECTION;
-    /// Names the client's library, or its version.
+    /// Sets the name or version of the client's library.
     ClientSetInfo "CLIENT|SETINFO" 4 "LIB-NAME|LIB-VER VALUE", None, Keys::NONE, CONNECTION;
+    /// Chooses whether commands are answered: all, none, or all but the next one.
+    ClientReply "CLIENT|REPLY" 3 "ON|OFF|SKIP", None, Keys::NONE, CONNECTION;
+    /// Chooses whether reading a value leaves it as recently used as it was.
+    ClientNoTouch "CLIENT|NO-TOUCH" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
+    /// Has no effect: connections are closed for memory only if their clients do not read.
+    ClientNoEvict "CLIENT|NO-EVICT" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
+    /// Chooses of which changes of keys the client is told, so that it can keep their values.
+    ClientTracking "CLIENT|TRACKING" -3 "ON|OFF [BCAST [PREFIX PREFIX]...] [OPTIN|OPTOUT] [NOLOOP]",
+        None, Keys::NONE, CONNECTION;
+    /// Chooses whether the client is told of changes of what the next command reads.
+    ClientCaching "CLIENT|CACHING" 3 "YES|NO", None, Keys::NONE, CONNECTION;
+    /// Returns 0 if the client is told of changes, as it is told itself, and -1 otherwise.
+    ClientGetRedir "CLIENT|GETREDIR" 2 "", None, Keys::NONE, CONNECTION;
+    /// Reports of which changes the client is told.
+    ClientTrackingInfo "CLIENT|TRACKINGINFO" 2 "", None, Keys::NONE, CONNECTION;
     /// Describes the connections of all clients, or of some.
     ClientList "CLIENT|LIST" -2 "[FILTER VALUE]...", None, Keys::NONE, CLIENTS;
+    /// Has the requests of all clients wait for a time.
+    ClientPause "CLIENT|PAUSE" -3 "MILLISECONDS [WRITE|ALL]", None, Keys::NONE, CLIENTS;
+    /// Ends a pause.
+    ClientUnpause "CLIENT|UNPAUSE" 2 "", None, Keys::NONE, CLIENTS;
     /// Closes connections.
     ClientKill "CLIENT|KILL" -3 "ADDRESS|FILTER VALUE [FILTER VALUE]...", None, Keys::NONE, CLIENTS;
+    /// Returns which node answers for which slots.
+    ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW;
+    /// Returns the nodes, each with its slots.
+    ClusterShards "CLUSTER|SHARDS" 2 "", None, Keys::NONE, Categories::SLOW;
+    /// Returns a line for each node, with its slots.
+    ClusterNodes "CLUSTER|NODES" 2 "", None, Keys::NONE, Categories::SLOW;
+    /// Returns whether all slots are answered for.
+    ClusterInfo "CLUSTER|INFO" 2 "", None, Keys::NONE, Categories::SLOW;
+    /// Returns the id of the node.
+    ClusterMyId "CLUSTER|MYID" 2 "", None, Keys::NONE, Categories::SLOW;
+    /// Returns the id of the node's shard.
+    ClusterMyShardId "CLUSTER|MYSHARDID" 2 "", None, Keys::NONE, Categories::SLOW;
+    /// Returns the slot of a key.
+    ClusterKeySlot "CLUSTER|KEYSLOT" 3 "KEY", None, Keys::NONE, Categories::SLOW;
+    /// Returns how many keys of a slot the node has.
+    ClusterCountKeysInSlot "CLUSTER|COUNTKEYSINSLOT" 3 "SLOT", None, Keys::NONE, SCAN;
+    /// Returns keys of a slot that the node has.
+    ClusterGetKeysInSlot "CLUSTER|GETKEYSINSLOT" 4 "SLOT COUNT", None, Keys::NONE, SCAN;
+    /// Returns 0 for every node.
+    ClusterCountFailureReports "CLUSTER|COUNT-FAILURE-REPORTS" 3 "NODE", None, Keys::NONE, ADMIN;
+    /// Describes these subcommands.
+    ClusterHelp "CLUSTER|HELP" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Returns the number of commands.
     CommandCount "COMMAND|COUNT" 2 "", None, Keys::NONE, CONNECTION;
     /// Returns the names of all commands.
@@ -382,65 +599,39 @@ commands! {
     CommandInfo "COMMAND|INFO" -2 "[NAME...]", None, Keys::NONE, CONNECTION;
     /// Describes commands to people.
     CommandDocs "COMMAND|DOCS" -2 "[NAME...]", None, Keys::NONE, CONNECTION;
+    /// Returns the keys of a command.
+    CommandGetKeys "COMMAND|GETKEYS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION;
     /// Returns settings.
     ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN;
+    /// Changes settings, all or none.
+    ConfigSet "CONFIG|SET" -4 "maxmemory|maxclients|timeout|notify-keyspace-events VALUE...", None, Keys::NONE, ADMIN;
+    /// Resets the statistics.
+    ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN;
+    /// Returns the slow commands.
+    SlowLogGet "SLOWLOG|GET" -2 "[COUNT]", None, Keys::NONE, ADMIN;
+    /// Returns their number.
+    SlowLogLen "SLOWLOG|LEN" 2 "", None, Keys::NONE, ADMIN;
+    /// Forgets them.
+    SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN;
+    /// Returns the latency spikes.
+    LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN;
+    /// Returns the loaded modules.
+    ModuleList "MODULE|LIST" 2 "", None, Keys::NONE, ADMIN;
+    /// Returns the user of the connection.
+    AclWhoAmI "ACL|WHOAMI" 2 "", None, Keys::NONE, Categories::SLOW;
+    /// Lists the categories, or the commands of one.
+    AclCat "ACL|CAT" -2 "[CATEGORY]", None, Keys::NONE, Categories::SLOW;
+    /// Lists the names of users.
+    AclUsers "ACL|USERS" 2 "", None, Keys::NONE, ADMIN;
+    /// Lists the users with their rules.
+    AclList "ACL|LIST" 2 "", None, Keys::NONE, ADMIN;
+    /// Creates or changes a user.
+    AclSetUser "ACL|SETUSER" -3 "NAME [RULE...]", None, Keys::NONE, ADMIN;
+    /// Removes users.
+    AclDelUser "ACL|DELUSER" -3 "NAME...", None, Keys::NONE, ADMIN;
+    /// Lists the latest refusals of logins and commands.
+    AclLog "ACL|LOG" -2 "[COUNT|RESET]", None, Keys::NONE, ADMIN;
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_command_finds_its_own_row_by_its_name_in_any_case() {
-        for (command, row) in RespCommand::ALL.iter().zip(RESP_COMMANDS) {
-            let name = row.command.name.to_lowercase();
-            let (above, own) = name.split_once('|').unwrap_or((&name, ""));
-            assert!(above.len() <= NAME_BYTES_MAX, "{name}");
-            let found = RespCommand::named(above.as_bytes()).expect(above);
-            let found =
-                if own.is_empty() { found } else { found.subcommand(own.as_bytes()).expect(own) };
-            assert_eq!((found, found.spec()), (*command, row));
-            assert_eq!(found.has_subcommands(), found.subcommands().count() > 0, "{name}");
-        }
-        assert_eq!(RespCommand::named(b"CLIENT|ID"), None, "it takes two words");
-        assert_eq!(RespCommand::Client.subcommand(b"COUNT"), None);
-        assert_eq!(RespCommand::named(b"A_NAME_LONGER_THAN_ANY"), None);
-        assert_eq!(RespCommand::named(b""), None);
-    }
-
-    #[test]
-    fn who_may_use_a_command_with_subcommands_may_not_use_all_of_them() {
-        let allows = |command: RespCommand, categories| {
-            command.spec().command.categories.contain(categories)
-        };
-        for (harmless, harmful) in [
-            (RespCommand::ClientSetName, RespCommand::ClientKill),
-            (RespCommand::ClientInfo, RespCommand::ClientList),
-            (RespCommand::CommandInfo, RespCommand::ConfigGet),
-        ] {
-            assert!(!allows(harmless, Categories::DANGEROUS) && allows(harmful, ADMIN));
-        }
-        for above in RespCommand::ALL.iter().filter(|command| command.has_subcommands()) {
-            assert!(!allows(*above, Categories::ADMIN), "{above:?} does nothing by itself");
-        }
-    }
-
-    #[test]
-    fn keys_and_access_belong_together() {
-        for row in RESP_COMMANDS {
-            let spec = &row.command;
-            assert_eq!(spec.keys != Keys::NONE, spec.access != Access::None, "{}", spec.name);
-            // What is published is answered by several cores.
-            let gathers = spec.gather != Gather::Each && !spec.categories.contain(PUBSUB);
-            assert_eq!(spec.keys.are_many(), gathers, "{}", spec.name);
-            if let Some(function) = row.function {
-                assert_eq!(
-                    (spec.keys, spec.access),
-                    (Keys::FIRST, function.access()),
-                    "{}",
-                    spec.name
-                );
-            }
-        }
-    }
-}
+mod tests;

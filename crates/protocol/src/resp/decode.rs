@@ -10,9 +10,13 @@
 //! | that store what comes of other keys' values | `transfer` |
 //! | on several keys | `several_keys` |
 //! | about the connection | `connection` |
+//! | about slots and nodes | `cluster` |
+//! | about users | `acl`, which also refuses what a user may not say |
 //! | without keys | `node` |
 //! | on a key whatever its type is | `keys` |
 //! | on a string | `strings` |
+
+use std::sync::Arc;
 
 use super::options::Refusal;
 use super::{RespCommand, RespForm};
@@ -22,10 +26,15 @@ use ringlane_types::command::{Access, Categories};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, KEY_BYTES_MAX};
 use ringlane_types::request::{Body, Get, Operation, Request, Store};
+use ringlane_types::users::User;
 
+mod acl;
 mod arrival;
 mod channels;
+mod cluster;
+mod config;
 mod connection;
+mod habits;
 mod invocation;
 mod keys;
 mod line;
@@ -33,12 +42,17 @@ mod login;
 mod node;
 mod several_keys;
 mod strings;
+mod tracking;
 mod transaction;
 mod transfer;
 
-use arrival::{Arrival, Scanned, is_set_value};
+use arrival::{Arrival, Scanned, Words, is_set_value};
 use channels::only_for_subscribers;
-use invocation::{Invocation, KEY_LENGTH, error, unknown, unknown_subcommand, wrong_number};
+pub use connection::ends_pause;
+use habits::Habits;
+use invocation::{
+    Invocation, KEY_LENGTH, error, too_long, unknown, unknown_subcommand, wrong_number,
+};
 use login::{UNAUTHENTICATED, check_stranger};
 use several_keys::KeysLeft;
 pub use transaction::{Collected, Watched};
@@ -48,8 +62,7 @@ pub use transaction::{Collected, Watched};
 pub struct RespDecoder {
     /// What SELECT has chosen.
     database: Database,
-    /// The client understands version 3.
-    version3: bool,
+    facts: Facts,
     /// What commands are accepted.
     mode: Mode,
     /// How much of the next command has arrived.
@@ -64,17 +77,55 @@ pub struct RespDecoder {
     transaction: Option<Box<Collected>>,
 }
 
+/// Facts about a client in one byte: every connection has room for them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Facts(u8);
+
+impl Facts {
+    /// It understands version 3.
+    const VERSION3: u8 = 1;
+    /// It has chosen something for all of its requests.
+    const HABITS: u8 = 2;
+    /// Its last request takes long, so that no other is performed at once with it.
+    const PAUSES: u8 = 4;
+
+    #[inline]
+    fn has(self, fact: u8) -> bool {
+        self.0 & fact != 0
+    }
+
+    fn set(&mut self, fact: u8, holds: bool) {
+        self.0 = if holds { self.0 | fact } else { self.0 & !fact };
+    }
+}
+
 /// What a client has said about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
     /// It has to log in, and again after RESET. Here, because few clients that do say nothing else.
     guarded: bool,
+    /// As whom it has logged in.
+    user: Option<Arc<User>>,
+    habits: Habits,
+    /// What [`RespDecoder::take_back`] needs to know.
+    before: Before,
+    /// Prefixes of keys of whose changes it is told.
+    prefixes: Vec<Box<[u8]>>,
     /// What it calls the connection; empty for nothing.
     pub name: Vec<u8>,
     /// The name of its library.
     pub library: Vec<u8>,
     /// The version of its library.
     pub library_version: Vec<u8>,
+}
+
+/// What a step changes that may be asked for again, as it was before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Before {
+    facts: Facts,
+    mode: Mode,
+    keys: Option<KeysLeft>,
+    habits: Habits,
 }
 
 /// What commands a connection accepts.
@@ -95,6 +146,9 @@ enum Mode {
     Closing,
 }
 
+/// Most words of a command that is performed at once.
+const WORDS_AT_ONCE_MAX: usize = 16 << 10;
+
 type Decoded<'b> = Result<Step<'b>, Refusal>;
 
 impl RespDecoder {
@@ -110,7 +164,12 @@ impl RespDecoder {
 
     /// Whether the client has yet to log in.
     pub(crate) fn is_stranger(&self) -> bool {
-        self.mode == Mode::Stranger
+        match (self.mode, &self.about) {
+            (Mode::Stranger, _) => true,
+            // It stays until it has read its answers, which can be never.
+            (Mode::Closing, Some(about)) => about.guarded && about.user.is_none(),
+            _ => false,
+        }
     }
 
     /// The database of the connection's requests.
@@ -120,8 +179,9 @@ impl RespDecoder {
     }
 
     /// The client understands version 3.
+    #[inline]
     pub fn is_version3(&self) -> bool {
-        self.version3
+        self.facts.has(Facts::VERSION3)
     }
 
     /// The command that was decoded last, `None` for an unknown one.
@@ -140,14 +200,38 @@ impl RespDecoder {
         self.keys.is_some_and(|keys| keys.are_listed())
     }
 
+    /// Forgets what the client has said, as RESET wants.
+    pub fn reset(&mut self) {
+        let fresh = match self.about.take() {
+            Some(about) if about.guarded => Self::guarded(),
+            // Who did not have to log in stays who it is.
+            about => about.and_then(|about| about.user).map_or_else(Self::default, Self::of_user),
+        };
+        *self = Self { command: self.command, ..fresh };
+    }
+
     /// Notes whether the connection has subscribed to anything.
     pub fn note_subscriptions(&mut self, any: bool) {
-        self.mode = match (any, self.version3) {
+        self.mode = match (any, self.is_version3()) {
             _ if matches!(self.mode, Mode::Closing | Mode::Stranger) => self.mode,
             (false, _) => Mode::Any,
             (true, true) => Mode::Pushes,
             (true, false) => Mode::Subscriptions,
         };
+        if any {
+            // Its commands may have to be taken back.
+            self.about.get_or_insert_default();
+        }
+    }
+
+    /// Undoes the last step, which could not be performed yet: the next one is the same.
+    #[cold]
+    pub fn take_back(&mut self) {
+        if let Some(about) = &mut self.about {
+            (self.facts, self.mode, self.keys) =
+                (about.before.facts, about.before.mode, about.before.keys);
+            about.habits = about.before.habits;
+        }
     }
 
     /// Takes the next step from `input`.
@@ -155,6 +239,7 @@ impl RespDecoder {
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if self.mode <= Mode::Pushes
             && self.keys.is_none()
+            && !self.facts.has(Facts::HABITS | Facts::PAUSES)
             && let Some(step) = self.plain(input, context)
         {
             return step;
@@ -186,11 +271,27 @@ impl RespDecoder {
         self.arrival = Arrival::default();
         self.command = Some(command);
         let consumed = input.len() - words.0.len();
-        Some(request(key, operation, RespForm::new(command, self.version3), consumed, context))
+        Some(request(key, operation, RespForm::new(command, self.is_version3()), consumed, context))
     }
 
     #[inline(never)]
     fn next_slow<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        if let Some(about) = &mut self.about {
+            let (facts, mode, keys) = (self.facts, self.mode, self.keys);
+            about.before = Before { facts, mode, keys, habits: about.habits };
+        }
+        if self.facts.has(Facts::PAUSES) {
+            self.facts.set(Facts::PAUSES, false);
+            return Step::Answer { consumed: 1, answer: Answer::Silence, skip: 0 };
+        }
+        if self.facts.has(Facts::HABITS) {
+            self.next_by_habit(input, context)
+        } else {
+            self.next_usual(input, context)
+        }
+    }
+
+    fn next_usual<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if self.mode == Mode::Closing {
             return Step::Close;
         }
@@ -219,10 +320,10 @@ impl RespDecoder {
         self.command(words, Arguments(&input[first..end]), end, input, context)
     }
 
-    /// Decodes a whole command of so many words, which takes up `end` bytes of `input`.
+    /// Decodes a whole command of these words, which takes up `end` bytes of `input`.
     fn command<'b>(
         &mut self,
-        words: usize,
+        words: Words,
         mut arguments: Arguments<'b>,
         end: usize,
         input: &'b [u8],
@@ -235,38 +336,54 @@ impl RespDecoder {
         };
         let command = find(name, &mut arguments);
         self.command = command.as_ref().ok().copied();
+        let denial = match command {
+            Ok(command)
+                if self.limited_rights().is_some() && command.spec().accepts(words.count) =>
+            {
+                self.denial(command, (words.count, all), end, context)
+            }
+            _ => None,
+        };
         let outcome = match command {
             Err(refusal) => {
                 self.note_refusal();
                 Err(refusal)
             }
-            Ok(command) if !command.spec().accepts(words) => {
+            Ok(command) if !command.spec().accepts(words.count) => {
                 self.note_refusal();
                 Err(wrong_number(command))
+            }
+            Ok(command) if self.holds_up(command, words, end, context) => {
+                self.note_refusal();
+                Err(too_long(command, context.limits.command_bytes_max()))
             }
             Ok(command) if self.mode == Mode::Stranger && !command.is_for_strangers() => {
                 Err(UNAUTHENTICATED.into())
             }
+            Ok(_) if denial.is_some() => {
+                self.note_refusal();
+                denial.expect("it is there")
+            }
             Ok(command) if self.collects(command) => {
-                self.collect(command, (words, all), end, context)
+                self.collect(command, (words.count, all), end, context)
             }
             Ok(command) if self.mode == Mode::Subscriptions && !command.is_for_subscribers() => {
                 Err(only_for_subscribers(command))
             }
             Ok(command) => {
-                let (version3, database) = (self.version3, self.database);
-                self.decode(
-                    Invocation {
-                        command,
-                        arguments,
-                        consumed: end,
-                        version3,
-                        database,
-                        key_bytes: 0,
-                        context,
-                    },
-                    input,
-                )
+                let (version3, database) = (self.is_version3(), self.database);
+                let (consumed, key_bytes) = (end, 0);
+                let call = Invocation {
+                    command,
+                    words,
+                    arguments,
+                    consumed,
+                    version3,
+                    database,
+                    key_bytes,
+                    context,
+                };
+                self.decode(call, input)
             }
         };
         outcome.unwrap_or_else(|refusal| Step::Answer {
@@ -276,9 +393,24 @@ impl RespDecoder {
         })
     }
 
+    /// Whether a command is too long to be looked at or kept at once.
+    #[inline]
+    fn holds_up(
+        &self,
+        command: RespCommand,
+        words: Words,
+        bytes: usize,
+        context: &Context<'_>,
+    ) -> bool {
+        let is_collected = self.mode == Mode::Collecting;
+        let is_kept = is_collected || matches!(command, RespCommand::MSetNx | RespCommand::Watch);
+        words.count > WORDS_AT_ONCE_MAX && (is_collected || !command.asks_key_by_key())
+            || is_kept && bytes > context.limits.command_bytes_max()
+    }
+
     /// The beginning of a plain SET whose long value is still arriving.
     fn streamed_set<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
-        if self.arrival.words_left != 1 || !is_set_value(input, 1) {
+        if self.arrival.words_left() != 1 || !is_set_value(input, 1) {
             return None;
         }
         let at = self.arrival.scanned as usize;
@@ -295,7 +427,7 @@ impl RespDecoder {
             let answer = error(&refusal, context);
             return Some(Step::Answer { consumed, answer, skip: value_bytes as u64 + 2 });
         }
-        let form = RespForm::new(RespCommand::Set, self.version3);
+        let form = RespForm::new(RespCommand::Set, self.is_version3());
         if !context.limits.item_fits(key.len(), 0, value_bytes as u64) {
             self.arrival = Arrival::default();
             let refused = Body::Refused(value_bytes as u64);
@@ -328,6 +460,9 @@ impl RespDecoder {
         if spec.categories.contain(Categories::PUBSUB) {
             return self.channels(call, input);
         }
+        if spec.categories.contain(Categories::BLOCKING) {
+            return call.pop_or_wait();
+        }
         if spec.categories.contain(Categories::TRANSACTION) {
             return self.transaction(&call);
         }
@@ -357,6 +492,11 @@ impl RespDecoder {
             None => call.on_string()?,
         };
         let form = RespForm::new(call.command, call.version3);
+        if call.command == RespCommand::Dump {
+            // The hash of a whole value is computed as it is answered. A byte stays for the pause.
+            self.facts.set(Facts::PAUSES, true);
+            call.consumed -= 1;
+        }
         Ok(request(key, operation, form, call.consumed, call.context))
     }
 

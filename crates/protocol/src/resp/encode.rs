@@ -1,5 +1,6 @@
 //! Responses to answers.
 
+use super::dump::{DUMPED_BYTES_MAX, TAIL_BYTES, tail};
 use super::{RespCommand, RespForm};
 use crate::gather::{Failure, Gathered};
 use crate::line_buffer::LineBuffer;
@@ -12,6 +13,7 @@ use ringlane_types::time::{Deadline, Instant};
 const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 const TOO_LARGE: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 const UNCERTAIN: &str = "ERR outcome unknown: the node that keeps the key went away";
+const FORBIDDEN: &str = "NOPERM this user has no permissions for the command or its key";
 const BUSY: &str = "TRYAGAIN too much waits for other nodes, not performed";
 
 pub(super) const WRONG_PASSWORD: &str =
@@ -27,6 +29,9 @@ pub fn encode(
     out: &mut impl Output,
 ) {
     if form.list > 0 {
+        if !form.is_answered() {
+            return;
+        }
         number(b"*", form.list.into(), out);
     }
     match response {
@@ -67,8 +72,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
     };
     match *response {
         Response::Hit(hit) => match form.command {
-            StrLen => number(b":", hit.value_bytes.into(), out),
-            Type => out.bytes(b"+string\r\n"),
+            Dump => dump(&hit, out),
             ObjectIdleTime => number(b":", hit.idle_seconds.into(), out),
             MemoryUsage => number(b":", hit.item_bytes.into(), out),
             Ttl | PTtl | ExpireTime | PExpireTime => {
@@ -77,10 +81,9 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
             _ => number(b":", 1, out),
         },
         Response::Miss | Response::NotFound => match form.command {
-            Get | MGet | GetDel | GetEx | GetSet | ObjectIdleTime | MemoryUsage => {
+            Get | MGet | GetDel | GetEx | GetSet | ObjectIdleTime | MemoryUsage | Dump => {
                 null(form, out);
             }
-            Type => out.bytes(b"+none\r\n"),
             _ => number(b":", missing, out),
         },
         Response::Stored { value_bytes, .. } => match form.command {
@@ -89,20 +92,45 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
             _ => out.bytes(b"+OK\r\n"),
         },
         Response::NotStored if form.command == SetNx => number(b":", 0, out),
+        Response::NotStored if form.command == Restore => {
+            error("BUSYKEY Target key name already exists.", out);
+        }
         // Nothing else keeps it from being stored.
         Response::NotStored if form.command == Append => error(TOO_LARGE, out),
         Response::NotStored | Response::Exists | Response::NotCreated => null(form, out),
         Response::Deleted => number(b":", 1, out),
         Response::Number(ref sum) => number(b":", sum.value as i64, out),
         Response::NonNumeric => error("ERR value is not an integer or out of range", out),
+        Response::WrongType => wrong_type(form, out),
         Response::TooLarge => error(TOO_LARGE, out),
         Response::OutOfMemory => error(OUT_OF_MEMORY, out),
         Response::QuorumNotReached { needed, reached } => no_quorum(needed, reached, out),
         Response::Uncertain => error(UNCERTAIN, out),
+        Response::Forbidden => error(FORBIDDEN, out),
         Response::Busy => error(BUSY, out),
         Response::Data(data) => encode_data(form, &data, out),
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
     }
+}
+
+/// A string is wanted of a key with another value. MGET has nothing for it.
+#[cold]
+fn wrong_type(form: RespForm, out: &mut impl Output) {
+    if form.command == RespCommand::MGet {
+        null(form, out);
+    } else {
+        error("WRONGTYPE Operation against a key holding the wrong kind of value", out);
+    }
+}
+
+fn dump(hit: &Hit<'_>, out: &mut impl Output) {
+    if hit.value_bytes as usize > DUMPED_BYTES_MAX {
+        return error("ERR values of more than 4 MiB cannot be dumped", out);
+    }
+    number(b"$", i64::from(hit.value_bytes) + TAIL_BYTES as i64, out);
+    out.value(&hit.value, hit.item);
+    out.bytes(tail(&hit.value, hit.flags).as_bytes());
+    out.bytes(b"\r\n");
 }
 
 /// What TTL and its like answer for an item with this deadline.
@@ -156,11 +184,18 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
         return out.bytes(data.0);
     }
     let mut rest = *data;
+    // Pairs in a list are lists of two there, and here two elements each.
+    let has_pairs =
+        matches!({ rest }.nth(1), Some(DataItem::List(2))) && form.command.lists_pairs();
+    if has_pairs && let Some(DataItem::List(pairs)) = rest.next() {
+        number(b"*", 2 * pairs as i64, out);
+    }
     loop {
         let before = rest.0;
         let Some(item) = rest.next() else { break };
         let same = &before[..before.len() - rest.0.len()];
         match item {
+            DataItem::List(2) if has_pairs => {}
             DataItem::Null => out.bytes(b"$-1\r\n"),
             DataItem::Boolean(yes) => number(b":", yes.into(), out),
             DataItem::Map(pairs) => number(b"*", 2 * pairs as i64, out),
@@ -177,11 +212,15 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
 
 /// Writes the one answer to a command on several keys.
 pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut impl Output) {
+    if !form.is_answered() {
+        return;
+    }
     match gathered.failure {
         Some(Failure::OutOfMemory) => error(OUT_OF_MEMORY, out),
         Some(Failure::TooLarge) => error(TOO_LARGE, out),
         Some(Failure::QuorumNotReached { needed, reached }) => no_quorum(needed, reached, out),
         Some(Failure::Uncertain) => error(UNCERTAIN, out),
+        Some(Failure::Forbidden) => error(FORBIDDEN, out),
         Some(Failure::Busy) => error(BUSY, out),
         Some(Failure::NotStored | Failure::Exists | Failure::NonNumeric | Failure::NotCreated) => {
             unreachable!("its parts have no conditions")
@@ -199,9 +238,17 @@ pub fn encode_admin(answer: AdminAnswer, out: &mut impl Output) {
         AdminAnswer::Done | AdminAnswer::StatsReset | AdminAnswer::LoggedIn => {
             out.bytes(b"+OK\r\n")
         }
+        AdminAnswer::Forbidden(denial) => {
+            error(&format!("NOPERM this user has no permissions for the {}", denial.name()), out);
+        }
         AdminAnswer::LoginRefused => error(WRONG_PASSWORD, out),
         AdminAnswer::FlushNotAllowed => error("NOPERM flushing is switched off", out),
         AdminAnswer::CacheDumpNotAllowed => error("NOPERM listing keys is switched off", out),
+        AdminAnswer::MemoryLimitUnreachable => error(
+            "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - the node cannot have so \
+             little memory, or so much",
+            out,
+        ),
         _ => error("ERR not possible", out),
     }
 }

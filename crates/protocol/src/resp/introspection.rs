@@ -1,8 +1,9 @@
 //! COMMAND: the table of commands as Redis' clients read it.
 
+use super::options::Refusal;
 use super::{RESP_COMMANDS, RespCommand};
 use ringlane_types::call::Arguments;
-use ringlane_types::command::{Access, Categories};
+use ringlane_types::command::{Access, Categories, Keys};
 use ringlane_types::data::DataWriter;
 
 /// The answer to COMMAND, or to a subcommand of it, with these arguments.
@@ -37,6 +38,37 @@ pub(super) fn describe(command: RespCommand, names: Arguments<'_>, answer: &mut 
             all().filter(is_above).for_each(|command| information(command, answer));
         }
     }
+}
+
+/// The keys of a command, as COMMAND GETKEYS returns them. Redis' words.
+pub(super) fn keys_of<'b>(words: Arguments<'b>) -> Result<Vec<&'b [u8]>, Refusal> {
+    let mut rest = words;
+    let command = rest.next().and_then(RespCommand::named);
+    let mut command = command.ok_or("ERR Invalid command specified")?;
+    if command.has_subcommands() {
+        command = rest.next().and_then(|word| command.subcommand(word)).unwrap_or(command);
+    }
+    let count = words.count();
+    if !command.spec().accepts(count) {
+        return Err("ERR Invalid number of arguments specified for command".into());
+    }
+    let keys = command.spec().command.keys;
+    if keys == Keys::NONE {
+        return Err("ERR The command has no key arguments".into());
+    }
+    Ok(keys_among(words, count, keys).collect())
+}
+
+/// The keys among the `count` words of a command that has some.
+pub(super) fn keys_among(
+    words: Arguments<'_>,
+    count: usize,
+    keys: Keys,
+) -> impl Iterator<Item = &[u8]> {
+    // The last one is counted from the end if it is negative.
+    let (first, step) = (keys.first as usize, keys.step as usize);
+    let end = if keys.last < 0 { count as i64 + 1 } else { 1 } + i64::from(keys.last);
+    words.take(end as usize).skip(first).step_by(step)
 }
 
 /// The command or subcommand with this name: `client|kill`.

@@ -14,6 +14,7 @@ mod channels;
 mod clients;
 mod command;
 mod decode;
+mod dump;
 mod encode;
 mod introspection;
 mod options;
@@ -21,11 +22,15 @@ mod options;
 mod tests;
 mod transfer;
 
-pub use crate::node_query::{ChannelQuery, ClientAction, RespQuery, Scan};
-pub use channels::{ChannelCommand, encode_confirmation, encode_push, encode_receivers};
+pub use crate::node_query::{
+    AclQuery, ChannelQuery, ClientAction, ClusterQuery, ConfigChange, PopQuery, RespQuery, Scan,
+};
+pub use channels::{
+    ChannelCommand, Tracking, TrackingMode, encode_confirmation, encode_push, encode_receivers,
+};
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
-pub use decode::{About, Collected, RespDecoder, Watched};
+pub use decode::{About, Collected, RespDecoder, Watched, ends_pause};
 pub(super) use encode::encode_gathered;
 pub use encode::{encode, encode_admin, encode_data, encode_list_of, encode_no_list};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};
@@ -55,9 +60,15 @@ pub struct RespForm {
     pub version3: bool,
     /// Which of several keys this answers.
     part: Part,
-    /// The elements of the list that begins with this answer; 0 if none does.
+    /// The client wants to hear when a key that this reads changes.
+    is_tracked: bool,
+    /// The elements of the list that begins with this answer; 0 if none does, [`NO_ANSWER`] if nothing is
+    /// written.
     list: u32,
 }
+
+/// Longer than any list.
+const NO_ANSWER: u32 = u32::MAX;
 
 /// The place of a key among those of its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +81,33 @@ enum Part {
 }
 
 impl RespForm {
-    pub(crate) const fn new(command: RespCommand, version3: bool) -> Self {
-        Self { command, version3, part: Part::Only, list: 0 }
+    /// The form of a whole answer to this command.
+    pub const fn new(command: RespCommand, version3: bool) -> Self {
+        Self { command, version3, part: Part::Only, is_tracked: false, list: 0 }
+    }
+
+    /// The form of an answer that the client does not want.
+    #[must_use]
+    pub(crate) fn unanswered(self) -> Self {
+        Self { list: NO_ANSWER, ..self }
+    }
+
+    /// The form of a read whose client wants to hear when the key changes.
+    #[must_use]
+    pub(crate) fn tracked(self) -> Self {
+        Self { is_tracked: true, ..self }
+    }
+
+    /// Whether the client wants to hear when a key that this reads changes.
+    #[inline]
+    pub fn is_tracked(self) -> bool {
+        self.is_tracked
+    }
+
+    /// Whether the client wants an answer.
+    #[inline]
+    pub fn is_answered(self) -> bool {
+        self.list != NO_ANSWER
     }
 
     /// The form of one part of `count` whose sum answers the command: those of several cores.

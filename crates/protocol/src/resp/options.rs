@@ -118,6 +118,50 @@ impl<'b> SetOptions<'b> {
     }
 }
 
+/// The options of INCREX.
+#[derive(Debug)]
+pub(super) struct IncrExOptions<'b> {
+    /// All but the time, with their names in capitals.
+    pub words: Vec<&'b [u8]>,
+    pub deadline: Option<Deadline>,
+}
+
+impl<'b> IncrExOptions<'b> {
+    pub(super) fn read(mut arguments: Arguments<'b>, now: Instant) -> Result<Self, Refusal> {
+        let (mut words, mut time): (Vec<&[u8]>, _) = (Vec::new(), None);
+        let (mut increment, mut persists, mut only_if_none) = (None, false, false);
+        while let Some(option) = arguments.next() {
+            let named = |names: &[&'static str]| {
+                names.iter().copied().find(|name| option.eq_ignore_ascii_case(name.as_bytes()))
+            };
+            if let Some(name) = named(&["BYINT", "BYFLOAT", "LBOUND", "UBOUND"]) {
+                if name.starts_with("BY") && *increment.get_or_insert(name) != name {
+                    return Err(SYNTAX);
+                }
+                words.extend([name.as_bytes(), arguments.next().ok_or(SYNTAX)?]);
+            } else if named(&["SATURATE"]).is_some() {
+                words.push(b"SATURATE");
+            } else if named(&["ENX"]).is_some() && !persists {
+                only_if_none = true;
+            } else if named(&["PERSIST"]).is_some() && !only_if_none && time.is_none() {
+                persists = true;
+            } else if persists {
+                return Err(SYNTAX);
+            } else {
+                time = Some(next_time(option, time, &mut arguments)?);
+            }
+        }
+        match (only_if_none, persists) {
+            (true, _) if time.is_none() => return Err("ERR ENX flag requires an expiration".into()),
+            (true, _) => words.push(b"ENX"),
+            (_, true) => words.push(b"PERSIST"),
+            _ => {}
+        }
+        let deadline = time.map(|(unit, time)| deadline("increx", unit, time, now)).transpose()?;
+        Ok(Self { words, deadline })
+    }
+}
+
 /// The deadline that the options of GETEX give, if there are any.
 pub(super) fn getex_deadline(
     mut words: Arguments<'_>,
@@ -172,4 +216,13 @@ pub(super) fn expire_conditions(words: Arguments<'_>) -> Result<Vec<&'static str
         return Err("ERR GT and LT options at the same time are not compatible".into());
     }
     Ok(conditions)
+}
+
+/// The word of a client as a choice.
+pub(super) fn is_on(word: &[u8]) -> Result<bool, Refusal> {
+    match &word.to_ascii_uppercase()[..] {
+        b"ON" => Ok(true),
+        b"OFF" => Ok(false),
+        _ => Err(SYNTAX),
+    }
 }

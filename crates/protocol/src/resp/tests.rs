@@ -68,6 +68,16 @@ fn a_subscriber_is_refused_a_long_value_as_it_is_a_short_one() {
 }
 
 #[test]
+fn a_subscriber_has_reset_nothing_until_its_subscriptions_have_ended() {
+    let mut decoder = RespDecoder::default();
+    decoder.note_subscriptions(true);
+    // Nobody ends them here, as when the client has to read before.
+    let twice = command(&[b"RESET"]).repeat(2);
+    let steps = asked(Decoder::Resp(decoder), &limits(), &twice, twice.len());
+    assert!(steps.len() == 2 && steps.iter().all(|step| step.contains("Forget")), "{steps:?}");
+}
+
+#[test]
 fn many_keys_become_a_request_each_with_one_answer() {
     let steps = steps(&command(&[b"DEL", b"a", b"b", b"c"]), 1 << 20);
     let parts: Vec<_> = steps.iter().map(|step| step.contains("part: Inner")).collect();
@@ -103,7 +113,12 @@ fn what_a_connection_keeps_of_its_client_is_short() {
 
 #[test]
 fn nobody_asks_for_the_same_description_a_million_times() {
-    for words in [&[&b"COMMAND"[..], b"INFO"][..], &[b"COMMAND", b"DOCS"], &[b"CONFIG", b"GET"]] {
+    for words in [
+        &[&b"COMMAND"[..], b"INFO"][..],
+        &[b"COMMAND", b"DOCS"],
+        &[b"COMMAND", b"GETKEYS", b"DEL"],
+        &[b"CONFIG", b"GET"],
+    ] {
         let ask = |count| only(&[words, &vec![&b"get"[..]; count]].concat());
         assert!(ask(1000).contains(&format!("{:?}", b"-ERR more than")[1..30]), "{}", ask(1000));
         assert!(!ask(100).contains(&format!("{:?}", b"-ERR")[1..15]), "{}", ask(100));
@@ -245,4 +260,12 @@ fn a_transaction_has_a_limit() {
     assert_eq!(steps.iter().filter(|step| **step == refused).count(), 2, "{steps:?}");
     let aborted = "-EXECABORT Transaction discarded because of previous errors.";
     assert_eq!(steps[5], answer(aborted));
+}
+
+#[test]
+fn what_takes_long_is_followed_by_a_pause() {
+    let input = command(&[b"DUMP", b"a"]).repeat(2);
+    let steps = steps(&input, input.len());
+    assert!(steps[0].contains("Dump") && steps[2].contains("Dump"), "{steps:?}");
+    assert!(!steps[1].contains("Dump"), "{steps:?}");
 }

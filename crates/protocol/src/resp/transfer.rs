@@ -1,20 +1,21 @@
-//! Commands that store what comes of the values of some keys under another one: RENAME, COPY, MOVE, BITOP.
+//! Commands that do something with whole values of several keys. Most store what comes of them under another
+//! one: RENAME, COPY, MOVE, BITOP. LCS returns it.
 
 use super::encode::{error, number};
 use super::{RespCommand, RespForm};
 use crate::Output;
-use ringlane_types::call::{Arguments, BitOperation};
+use ringlane_types::call::{Arguments, BitOperation, CommonForm};
 use ringlane_types::key::Key;
 
 /// What such a command asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer<'b> {
-    /// What is stored.
+    /// What comes of the values.
     pub kind: TransferKind,
     /// The keys whose values it takes.
     pub sources: Arguments<'b>,
-    /// The key under which it is stored.
-    pub target: Key<'b>,
+    /// The key under which it is stored, if it is.
+    pub target: Option<Key<'b>>,
 }
 
 /// What comes of the values.
@@ -29,6 +30,8 @@ pub enum TransferKind {
     },
     /// The bits of all values, combined. Without any the target is removed.
     Bits(BitOperation),
+    /// The longest common subsequence of both, which is stored nowhere.
+    Common(CommonForm),
 }
 
 /// What has come of it.

@@ -53,7 +53,7 @@ pub(super) fn decode<'b>(line: Line<'b>, context: &Context<'b>) -> Step<'b> {
         Lru => lru(tokens),
         LruCrawler => lru_crawler(tokens),
         Slabs => slabs(tokens),
-        RefreshCerts => Err(Refusal::Line(b"Error TLS not enabled\r\n")),
+        RefreshCerts => Ok(AdminCommand::ReloadCertificates),
         _ => return unknown(tokens, line),
     };
     match outcome {
@@ -261,12 +261,15 @@ const fn node_line(answer: AdminAnswer) -> &'static [u8] {
         AdminAnswer::Done => b"OK\r\n",
         AdminAnswer::StatsReset => b"RESET\r\n",
         AdminAnswer::LoggedIn => b"STORED\r\n",
+        AdminAnswer::Forbidden(_) => super::encode::FORBIDDEN,
         AdminAnswer::LoginRefused => b"CLIENT_ERROR authentication failure\r\n",
         AdminAnswer::Unknown => b"ERROR\r\n",
         AdminAnswer::DetailUsage => b"CLIENT_ERROR usage: stats detail on|off|dump\r\n",
         AdminAnswer::DetailNotAllowed => b"CLIENT_ERROR stats detail not allowed\r\n",
         AdminAnswer::CacheDumpNotAllowed => b"CLIENT_ERROR stats cachedump not allowed\r\n",
         AdminAnswer::FlushNotAllowed => b"CLIENT_ERROR flush_all not allowed\r\n",
+        AdminAnswer::TlsNotEnabled => b"Error TLS not enabled\r\n",
+        AdminAnswer::CertificatesUnusable => b"SERVER_ERROR unusable TLS files, see the log\r\n",
         AdminAnswer::ShutdownNotEnabled => b"SERVER_ERROR: shutdown not enabled\r\n",
         AdminAnswer::ShutdownModeUnknown => b"CLIENT_ERROR invalid shutdown mode\r\n",
         AdminAnswer::MemoryLimitUnreachable => {

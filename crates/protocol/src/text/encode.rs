@@ -66,6 +66,7 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Data(_) => unreachable!("no command here calls a function"),
         Response::Busy => BUSY,
+        Response::Forbidden => FORBIDDEN,
         Response::Stored { .. } => b"STORED\r\n",
         Response::Hit(_) => b"TOUCHED\r\n",
         Response::Deleted => b"DELETED\r\n",
@@ -73,6 +74,7 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
         Response::Exists => b"EXISTS\r\n",
         Response::Miss | Response::NotFound => b"NOT_FOUND\r\n",
         Response::NonNumeric => b"CLIENT_ERROR cannot increment or decrement non-numeric value\r\n",
+        Response::WrongType => WRONG_TYPE,
         Response::TooLarge => TOO_LARGE,
         Response::OutOfMemory if arithmetic => OUT_OF_MEMORY,
         Response::OutOfMemory => OUT_OF_MEMORY_STORING,
@@ -94,6 +96,12 @@ pub(crate) fn quorum_not_reached(needed: u8, reached: u8, out: &mut impl Output)
 pub(crate) const BUSY: &[u8] = b"SERVER_ERROR too much waits for other nodes, not performed\r\n";
 pub(crate) const UNCERTAIN: &[u8] =
     b"SERVER_ERROR outcome unknown: the node that keeps the key went away\r\n";
+
+/// What the user has no right to.
+pub(crate) const FORBIDDEN: &[u8] = b"CLIENT_ERROR permission denied\r\n";
+
+/// A string is wanted of a key that has none.
+pub(crate) const WRONG_TYPE: &[u8] = b"CLIENT_ERROR the value is a list, set or hash\r\n";
 
 /// A store that exceeds the item size limit.
 pub(crate) const TOO_LARGE: &[u8] = b"SERVER_ERROR object too large for cache\r\n";

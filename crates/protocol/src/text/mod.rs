@@ -55,7 +55,7 @@ impl TextForm {
 
     /// The form for one key of a retrieval.
     #[inline]
-    pub const fn retrieval(command: MemcachedCommand, last: bool) -> Self {
+    pub(crate) const fn retrieval(command: MemcachedCommand, last: bool) -> Self {
         Self { command, noreply: false, last }
     }
 }

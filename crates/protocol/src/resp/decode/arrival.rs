@@ -5,6 +5,7 @@
 use crate::Limits;
 use crate::resp::options::{Refusal, integer};
 use ringlane_types::call::bulk_length;
+use ringlane_types::key::KEY_BYTES_MAX;
 
 /// Maximum words of a command, as in Redis.
 const WORDS_MAX: usize = 1 << 20;
@@ -16,19 +17,54 @@ const LENGTH_LINE_BYTES_MAX: usize = 16;
 pub(super) struct Arrival {
     /// Where the first word that is not known to have arrived begins; 0 if nothing was looked at.
     pub(super) scanned: u32,
-    /// Words from there on.
-    pub(super) words_left: u32,
+    /// Words from there on, and in the highest bits what [`Words::unfit`] says of those before it: a
+    /// connection has no room for more.
+    words_left: u32,
+}
+
+/// Where the bits of [`Words::unfit`] stand.
+const UNFIT_SHIFT: u32 = 30;
+const _: () = assert!(WORDS_MAX < 1 << UNFIT_SHIFT);
+
+/// What is known of the words of a whole command without looking at each again.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Words {
+    /// Their number, with the name.
+    pub(super) count: usize,
+    /// Which of them behind the name cannot be keys: bit 0 if there is one at an even place, bit 1 for an odd
+    /// place, the name being at 0.
+    pub(super) unfit: u8,
+}
+
+impl Words {
+    /// Adds the next one.
+    pub(super) fn add(&mut self, bytes: usize) {
+        if self.count > 0 && !(1..=KEY_BYTES_MAX).contains(&bytes) {
+            self.unfit |= 1 << (self.count % 2);
+        }
+        self.count += 1;
+    }
 }
 
 /// What is known of the command at the beginning of the input.
 pub(super) enum Scanned {
     /// Not all of it has arrived.
     Incomplete,
-    /// It has this many words, of which the first begins there, and ends there.
-    Whole { words: usize, first: usize, end: usize },
+    /// It has these words, of which the first begins there, and ends there.
+    Whole { words: Words, first: usize, end: usize },
 }
 
 impl Arrival {
+    /// A line of which so many bytes have no end.
+    pub(super) fn of_line(scanned: usize) -> Self {
+        Self { scanned: scanned as u32, ..Self::default() }
+    }
+
+    /// Words that are not known to have arrived.
+    pub(super) fn words_left(self) -> u32 {
+        self.words_left & !(u32::MAX << UNFIT_SHIFT)
+    }
+
     /// Looks how much of the next command has arrived, from where the last look ended. If it `streams`, the
     /// value of a plain SET need not arrive as a part of it.
     pub(super) fn scan(
@@ -37,16 +73,18 @@ impl Arrival {
         streams: bool,
         limits: &Limits,
     ) -> Result<Scanned, Refusal> {
-        let bytes_max =
-            limits.multiget_line_bytes_max.max(limits.item_bytes_max as usize + (64 << 10));
+        let bytes_max = limits.multiget_line_bytes_max.max(limits.command_bytes_max());
         debug_assert!(input.first().is_none_or(|&kind| kind == b'*'), "lines are no arrays");
-        let Some((words, first)) = word_count(input)? else { return Ok(Scanned::Incomplete) };
+        let Some((count, first)) = word_count(input)? else { return Ok(Scanned::Incomplete) };
         let (mut at, mut left) = match self.scanned {
-            0 => (first, words),
-            at => (at as usize, self.words_left as usize),
+            0 => (first, count),
+            at => (at as usize, self.words_left() as usize),
         };
+        let mut words =
+            Words { count: count - left, unfit: (self.words_left >> UNFIT_SHIFT) as u8 };
         while left > 0 {
-            (self.scanned, self.words_left) = (at as u32, left as u32);
+            let unfit = u32::from(words.unfit) << UNFIT_SHIFT;
+            *self = Self { scanned: at as u32, words_left: left as u32 | unfit };
             let Some(&kind) = input.get(at) else { return Ok(Scanned::Incomplete) };
             if kind != b'$' {
                 return Err(
@@ -63,6 +101,7 @@ impl Arrival {
             if input.len() < end + 2 {
                 return Ok(Scanned::Incomplete);
             }
+            words.add(bytes);
             at = end + 2;
             left -= 1;
         }

@@ -81,11 +81,12 @@ impl<'b> Invocation<'b, '_> {
         let mut arguments = self.arguments;
         let pattern = arguments.next();
         let is_one = arguments.next().is_none();
+        let names = self.few_arguments()?;
         let query = match self.command {
             PubSubChannels if is_one => ChannelQuery::Names(ChannelKind::Channel, pattern),
             PubSubShardChannels if is_one => ChannelQuery::Names(ChannelKind::Shard, pattern),
-            PubSubNumSub => ChannelQuery::Subscribers(ChannelKind::Channel, self.arguments),
-            PubSubShardNumSub => ChannelQuery::Subscribers(ChannelKind::Shard, self.arguments),
+            PubSubNumSub => ChannelQuery::Subscribers(ChannelKind::Channel, names),
+            PubSubShardNumSub => ChannelQuery::Subscribers(ChannelKind::Shard, names),
             PubSubNumPat => ChannelQuery::PatternCount,
             _ => {
                 let name = self.command.spec().command.name.trim_start_matches("PUBSUB|");

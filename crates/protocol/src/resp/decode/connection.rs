@@ -4,16 +4,17 @@ use super::invocation::{Invocation, wrong_number};
 use super::login::HELLO_UNAUTHENTICATED;
 use super::{Decoded, Mode, RespDecoder};
 use crate::resp::encode::WRONG_PASSWORD;
-use crate::resp::options::{Refusal, SYNTAX, integer, shown};
+use crate::resp::options::{Refusal, SYNTAX, integer, is_on, shown};
 use crate::resp::{
     ChannelCommand, ClientAction, ClientFilter, RespCommand, RespQuery, introspection,
 };
 use crate::{Answer, Step};
+use ringlane_types::call::{self, Arguments};
 use ringlane_types::users::{Credentials, DEFAULT_USER};
 
 impl RespDecoder {
     /// Performs a command of the category `connection`.
-    pub(super) fn connection<'b>(&mut self, mut call: Invocation<'b, '_>) -> Decoded<'b> {
+    pub(super) fn connection<'b>(&mut self, call: Invocation<'b, '_>) -> Decoded<'b> {
         use RespCommand::*;
         let Invocation { command, mut arguments, consumed, context, .. } = call;
         match command {
@@ -33,17 +34,21 @@ impl RespDecoder {
                 Ok(Step::Answer { consumed: consumed - 1, answer, skip: 0 })
             }
             Reset => {
-                let has_subscribed = self.lasting_mode() != Mode::Any;
-                let fresh = if self.is_guarded() { Self::guarded() } else { Self::default() };
-                *self = Self { command: Some(command), ..fresh };
                 let reset = Invocation { version3: false, ..call };
-                Ok(match has_subscribed {
-                    true => reset.channel(ChannelCommand::Forget),
-                    false => reset.word("RESET"),
-                })
+                let has_subscribed =
+                    matches!(self.lasting_mode(), Mode::Pushes | Mode::Subscriptions);
+                if has_subscribed || self.is_tracking() {
+                    // This can have to wait for the client to read: until then nothing is forgotten.
+                    return Ok(reset.channel(ChannelCommand::Forget));
+                }
+                self.reset();
+                Ok(reset.word("RESET"))
             }
             ClientId | ClientInfo | ClientList | ClientKill | ClientGetName | ClientSetName
-            | ClientSetInfo => self.client(call),
+            | ClientSetInfo | ClientReply | ClientNoTouch | ClientNoEvict | ClientGetRedir
+            | ClientTracking | ClientCaching | ClientTrackingInfo | ClientPause | ClientUnpause => {
+                self.client(call)
+            }
             Ping if self.mode == Mode::Subscriptions => {
                 let message = arguments.next().unwrap_or(b"");
                 Ok(call.data(|answer| {
@@ -54,13 +59,10 @@ impl RespDecoder {
             }
             Ping => match (arguments.next(), arguments.next()) {
                 (None, _) => Ok(call.word("PONG")),
-                (Some(message), None) => Ok(call.data(|answer| answer.bytes(message))),
+                (Some(_), None) => Ok(call.echo()),
                 _ => Err(wrong_number(command)),
             },
-            Echo => {
-                let message = call.argument()?;
-                Ok(call.data(|answer| answer.bytes(message)))
-            }
+            Echo => Ok(call.echo()),
             ReadOnly | ReadWrite => Ok(call.word("OK")),
             Time => Ok(call.data(|answer| {
                 answer.list(2);
@@ -68,6 +70,13 @@ impl RespDecoder {
                 answer.bytes((millis / 1000).to_string().as_bytes());
                 answer.bytes((millis % 1000 * 1000).to_string().as_bytes());
             })),
+            CommandGetKeys => {
+                let keys = introspection::keys_of(call.few_arguments()?)?;
+                Ok(call.data(|answer| {
+                    answer.list(keys.len());
+                    keys.iter().for_each(|key| answer.bytes(key));
+                }))
+            }
             Command | CommandCount | CommandList | CommandInfo | CommandDocs => {
                 let names = call.few_arguments()?;
                 Ok(call.data(|answer| introspection::describe(command, names, answer)))
@@ -80,7 +89,7 @@ impl RespDecoder {
     fn hello<'b>(&mut self, call: &Invocation<'b, '_>) -> Decoded<'b> {
         let mut words = call.arguments;
         let version3 = match words.next() {
-            None => self.version3,
+            None => self.is_version3(),
             Some(version) => match integer(version) {
                 Ok(2) => false,
                 Ok(3) => true,
@@ -139,6 +148,23 @@ impl RespDecoder {
                     _ => answer.null(),
                 }));
             }
+            ClientReply => {
+                if !self.choose_answers(call.argument()?)? {
+                    let (consumed, answer) = (call.consumed, Answer::Silence);
+                    return Ok(Step::Answer { consumed, answer, skip: 0 });
+                }
+            }
+            ClientNoTouch => self.choose_traces(call.argument()?)?,
+            ClientPause => return Ok(call.ask(RespQuery::Pause(pause_millis(call.arguments)?))),
+            ClientUnpause => return Ok(call.ask(RespQuery::Pause(0))),
+            ClientNoEvict => drop(is_on(call.argument()?)?),
+            ClientTracking => return self.choose_tracking(call),
+            ClientCaching => self.choose_caching(call.argument()?)?,
+            ClientGetRedir => {
+                let redirect = if self.is_tracking() { 0 } else { -1 };
+                return Ok(call.data(|answer| answer.integer(redirect)));
+            }
+            ClientTrackingInfo => return Ok(self.describe_tracking(&call)),
             ClientSetName => {
                 let name = checked_name("Client", call.argument()?)?.to_vec();
                 self.about.get_or_insert_default().name = name;
@@ -170,6 +196,29 @@ fn clients<'b>(call: &Invocation<'b, '_>, action: ClientAction) -> Decoded<'b> {
     let arguments = call.few_arguments()?;
     ClientFilter::read(action, arguments)?;
     Ok(call.ask(RespQuery::Clients(action, arguments)))
+}
+
+/// Longest pause of all clients, in milliseconds: what they send meanwhile is held for them.
+const PAUSE_MILLIS_MAX: u32 = 10_000;
+
+/// Whether `input` is the command that ends a pause. It cannot wait for the end itself.
+pub fn ends_pause(input: &[u8]) -> bool {
+    let forms: [&[u8]; 2] = [b"*2\r\n$6\r\nCLIENT\r\n$7\r\nUNPAUSE\r\n", b"CLIENT UNPAUSE\r\n"];
+    forms.iter().any(|form| input.eq_ignore_ascii_case(form))
+}
+
+/// `millis [WRITE|ALL]`
+fn pause_millis(mut arguments: Arguments<'_>) -> Result<u32, Refusal> {
+    let millis = arguments.next().and_then(call::integer);
+    let millis = millis.ok_or("ERR timeout is not an integer or out of range")?;
+    let is_mode =
+        |word: &[u8]| word.eq_ignore_ascii_case(b"WRITE") || word.eq_ignore_ascii_case(b"ALL");
+    match u32::try_from(millis) {
+        _ if !arguments.all(is_mode) => Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into()),
+        _ if millis < 0 => Err("ERR timeout is negative".into()),
+        Ok(millis) if millis <= PAUSE_MILLIS_MAX => Ok(millis),
+        _ => Err(format!("ERR clients are paused for {PAUSE_MILLIS_MAX} ms at most").into()),
+    }
 }
 
 /// Longest name of a connection or library, in bytes: it is kept for as long as the connection lasts.

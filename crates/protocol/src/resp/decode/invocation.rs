@@ -1,5 +1,6 @@
 //! A whole command with its arguments, and how it is answered or refused.
 
+use super::{WORDS_AT_ONCE_MAX, Words};
 use crate::resp::options::{Refusal, SHOWN_BYTES_MAX, SYNTAX, shown};
 use crate::resp::{RespCommand, RespForm, RespQuery, encode_data};
 use crate::{AdminCommand, Answer, Context, Reply, ReplyForm, Step};
@@ -13,6 +14,7 @@ pub(super) const KEY_LENGTH: Refusal = Refusal::Borrowed("ERR a key has 1 to 655
 #[derive(Clone, Copy)]
 pub(super) struct Invocation<'b, 'c> {
     pub(super) command: RespCommand,
+    pub(super) words: Words,
     /// What follows the name, and that of the subcommand.
     pub(super) arguments: Arguments<'b>,
     /// Length of all of it in the input.
@@ -34,7 +36,7 @@ impl<'b> Invocation<'b, '_> {
     /// the answer holds up nobody.
     pub(super) fn few_arguments(&self) -> Result<Arguments<'b>, Refusal> {
         const FEW: usize = 256;
-        if self.arguments.count() > FEW {
+        if { self.arguments }.nth(FEW).is_some() {
             return Err(format!("ERR more than {FEW} arguments at once").into());
         }
         Ok(self.arguments)
@@ -42,9 +44,14 @@ impl<'b> Invocation<'b, '_> {
 
     /// Arguments for a function, in the turn's scratch memory.
     pub(super) fn list(&self, words: &[&[u8]]) -> Arguments<'b> {
-        let mut list = Vec::new();
-        words.iter().for_each(|word| Arguments::push(&mut list, word));
-        Arguments(self.context.scratch.alloc_slice_copy(&list))
+        // Each has a line that announces its length, and an end.
+        const AROUND_BYTES: usize = 16;
+        let bytes = words.iter().map(|word| word.len() + AROUND_BYTES).sum();
+        let list = self.context.scratch.alloc_slice_fill_copy(bytes, 0);
+        let mut rest = &mut *list;
+        words.iter().for_each(|word| Arguments::push(&mut rest, word));
+        let used = bytes - rest.len();
+        Arguments(&list[..used])
     }
 
     pub(super) fn reply(&self) -> Reply<'b> {
@@ -62,6 +69,12 @@ impl<'b> Invocation<'b, '_> {
 
     pub(super) fn word(&self, word: &str) -> Step<'b> {
         self.data(|answer| answer.word(word))
+    }
+
+    /// The only argument as the answer. It has the form of one already.
+    pub(super) fn echo(&self) -> Step<'b> {
+        let answer = Answer::Bytes(self.arguments.0);
+        Step::Answer { consumed: self.consumed, answer, skip: 0 }
     }
 
     /// An answer of any type that needs nothing but the command.
@@ -83,6 +96,12 @@ pub(super) fn error<'b>(refusal: &str, context: &Context<'b>) -> Answer<'b> {
     Answer::Bytes(context.scratch.alloc_slice_copy(&[b"-", &line[..], b"\r\n"].concat()))
 }
 
+/// A command that holds up others for too long if it is performed at once.
+pub(super) fn too_long(command: RespCommand, bytes_max: usize) -> Refusal {
+    let name = command.spec().command.name.to_lowercase();
+    format!("ERR '{name}' takes at most {WORDS_AT_ONCE_MAX} words and {bytes_max} bytes").into()
+}
+
 pub(super) fn wrong_number(command: RespCommand) -> Refusal {
     let name = command.spec().command.name.to_lowercase();
     format!("ERR wrong number of arguments for '{name}' command").into()
@@ -93,7 +112,14 @@ pub(super) fn unknown_subcommand(command: RespCommand, subcommand: &[u8]) -> Ref
     format!("ERR unknown subcommand '{}'. Try {command} HELP.", shown(subcommand)).into()
 }
 
+/// What runs scripts in Redis: programs that need them are told why they cannot go on.
+const SCRIPTS: [&[u8]; 8] =
+    [b"EVAL", b"EVALSHA", b"EVAL_RO", b"EVALSHA_RO", b"SCRIPT", b"FUNCTION", b"FCALL", b"FCALL_RO"];
+
 pub(super) fn unknown(name: &[u8], arguments: Arguments<'_>) -> Refusal {
+    if SCRIPTS.iter().any(|script| name.eq_ignore_ascii_case(script)) {
+        return "ERR this server runs no scripts or functions".into();
+    }
     let mut text = format!("ERR unknown command '{}', with args beginning with: ", shown(name));
     let mut left = SHOWN_BYTES_MAX;
     for argument in arguments {

@@ -1,23 +1,29 @@
 //! Commands on keys whatever their values are.
 
 use super::invocation::{Invocation, wrong_number};
+use super::stored;
 use crate::resp::RespCommand;
-use crate::resp::options::{Refusal, Unit, expire_conditions, integer};
+use crate::resp::dump::restored;
+use crate::resp::options::{Refusal, SYNTAX, Unit, expire_conditions, integer};
 use ringlane_types::call::{Call, Function};
-use ringlane_types::request::{Get as Read, Operation};
+use ringlane_types::request::{Get as Read, Operation, Store, StoreMode};
+use ringlane_types::time::Deadline;
 
 impl<'b> Invocation<'b, '_> {
     /// What a command does to its only key; the arguments begin behind it.
     pub(super) fn on_key(&mut self) -> Result<Operation<'b>, Refusal> {
         use RespCommand::*;
         match self.command {
-            Type | Ttl | PTtl | ExpireTime | PExpireTime => Ok(Operation::Get(Read::INSPECT)),
+            Type => Ok(self.describe(b"TYPE")),
+            Ttl | PTtl | ExpireTime | PExpireTime => Ok(Operation::Get(Read::INSPECT)),
             // It takes a number of samples too, which strings have no use for.
             MemoryUsage if self.arguments.count() > 2 => Err(wrong_number(self.command)),
             MemoryUsage | ObjectIdleTime => Ok(Operation::Get(Read::INSPECT)),
             ObjectEncoding => Ok(self.describe(b"ENCODING")),
             ObjectFreq => Ok(self.describe(b"FREQ")),
             ObjectRefCount => Ok(self.describe(b"REFCOUNT")),
+            Dump => Ok(Operation::Get(Read::default())),
+            Restore => self.restore(),
             Expire => self.expire(Unit::EX),
             PExpire => self.expire(Unit::PX),
             ExpireAt => self.expire(Unit::EXAT),
@@ -43,5 +49,39 @@ impl<'b> Invocation<'b, '_> {
         let mut words = vec![millis.as_bytes()];
         words.extend(conditions.iter().map(|condition| condition.as_bytes()));
         Ok(Operation::Call(Call::new(Function::Expire, self.list(&words))))
+    }
+    /// `RESTORE key millis payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ number]`
+    fn restore(&mut self) -> Result<Operation<'b>, Refusal> {
+        let (millis, payload) = (self.argument()?, self.argument()?);
+        let (mut mode, mut unit) = (StoreMode::Add, Unit::PX);
+        // How recently and how often it was used is no part of an item: it begins as a new one.
+        let mut has_use = false;
+        while let Some(option) = self.arguments.next() {
+            match &option.to_ascii_uppercase()[..] {
+                b"REPLACE" => mode = StoreMode::Set,
+                b"ABSTTL" => unit = Unit::PXAT,
+                b"IDLETIME" if !has_use => {
+                    has_use = true;
+                    if integer(self.argument()?)? < 0 {
+                        return Err("ERR Invalid IDLETIME value, must be >= 0".into());
+                    }
+                }
+                b"FREQ" if !has_use => {
+                    has_use = true;
+                    if !(0..=255).contains(&integer(self.argument()?)?) {
+                        return Err("ERR Invalid FREQ value, must be >= 0 and <= 255".into());
+                    }
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        let millis = integer(millis)?;
+        let at = unit.resolve(millis, self.context.now).filter(|_| millis >= 0);
+        let at = at.ok_or("ERR Invalid TTL value, must be >= 0")?;
+        let deadline = if millis == 0 { Deadline::NEVER } else { Deadline::from_millis(at as u64) };
+        let (value, flags) =
+            restored(payload).ok_or("ERR DUMP payload version or checksum are wrong")?;
+        let value = self.body(value);
+        Ok(Operation::Store(Store { value, mode, flags, deadline, ..stored(b"") }))
     }
 }

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::login::STRANGERS_BYTES_MAX;
-use super::{Arrival, Mode, RespDecoder};
+use super::{Arrival, Mode, RespDecoder, Words};
 use crate::{Context, Step};
 use ringlane_types::call::Arguments;
 
@@ -144,21 +144,24 @@ impl RespDecoder {
             return self.close_after("ERR Protocol error: too big inline request", context);
         }
         let Some(end) = end else {
-            self.arrival = Arrival { scanned: input.len() as u32, words_left: 0 };
+            self.arrival = Arrival::of_line(input.len());
             return Step::Incomplete;
         };
         self.arrival = Arrival::default();
-        let (mut words, mut list, mut count) = (LineWords(&input[..end]), Vec::new(), 0);
+        let (mut line, mut list, mut words) =
+            (LineWords(&input[..end]), Vec::new(), Words::default());
         loop {
-            match words.next() {
-                Ok(Some(word)) => Arguments::push(&mut list, &word),
+            match line.next() {
+                Ok(Some(word)) => {
+                    words.add(word.len());
+                    Arguments::push(&mut list, &word);
+                }
                 Ok(None) => break,
                 Err(Unbalanced) => {
                     let refusal = "ERR Protocol error: unbalanced quotes in request";
                     return self.close_after(refusal, context);
                 }
             }
-            count += 1;
         }
         let arguments = Arguments(context.scratch.alloc_slice_copy(&list));
         let is_http = |name: &[u8]| {
@@ -169,6 +172,6 @@ impl RespDecoder {
             self.mode = Mode::Closing;
             return Step::Close;
         }
-        self.command(count, arguments, end + 1, input, context)
+        self.command(words, arguments, end + 1, input, context)
     }
 }

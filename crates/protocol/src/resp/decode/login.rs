@@ -1,13 +1,15 @@
 //! How a client of Redis' protocol logs in: AUTH, or HELLO with the same.
 
+use std::sync::Arc;
+
 use super::arrival::{word_count, word_length};
 use super::invocation::Invocation;
-use super::{Decoded, Mode, RespDecoder};
+use super::{Decoded, Facts, Mode, RespDecoder};
 use crate::resp::encode::WRONG_PASSWORD;
 use crate::resp::options::SYNTAX;
 use crate::resp::{RespCommand, RespForm};
 use crate::{AdminCommand, Step};
-use ringlane_types::users::{Credentials, DEFAULT_USER};
+use ringlane_types::users::{Credentials, DEFAULT_USER, User};
 
 pub(super) const UNAUTHENTICATED: &str = "NOAUTH Authentication required.";
 pub(super) const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client already \
@@ -48,10 +50,11 @@ pub(super) fn check_stranger(input: &[u8]) -> Result<(), &'static str> {
 
 impl RespDecoder {
     /// Lets the client in that has asked for it by a command of this form.
-    pub(crate) fn admit(&mut self, form: RespForm, client_name: Option<&[u8]>) {
+    pub(crate) fn admit(&mut self, user: Arc<User>, form: RespForm, client_name: Option<&[u8]>) {
         if self.mode == Mode::Stranger {
             self.mode = Mode::Any;
         }
+        self.about.get_or_insert_default().user = Some(user);
         if form.command == RespCommand::Hello {
             self.greet(form.version3, client_name);
         }
@@ -68,6 +71,9 @@ impl RespDecoder {
         if self.is_guarded() {
             return Ok(call.log_in(credentials, None));
         }
+        if self.about.as_ref().is_some_and(|about| about.user.is_some()) {
+            return Err("ERR the certificate of this connection has logged it in already".into());
+        }
         match call.arguments.count() {
             2 if credentials.user == DEFAULT_USER => Ok(call.word("OK")),
             2 => Err(WRONG_PASSWORD.into()),
@@ -81,7 +87,7 @@ impl RespDecoder {
 
     /// Does what HELLO asks for.
     pub(super) fn greet(&mut self, version3: bool, client_name: Option<&[u8]>) {
-        self.version3 = version3;
+        self.facts.set(Facts::VERSION3, version3);
         self.note_subscriptions(self.mode != Mode::Any);
         if let Some(name) = client_name {
             self.about.get_or_insert_default().name = name.to_vec();

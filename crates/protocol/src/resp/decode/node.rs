@@ -1,13 +1,14 @@
 //! Commands for the node, or for all keys of a database.
 
-use super::Decoded;
-use super::invocation::Invocation;
+use super::invocation::{Invocation, KEY_LENGTH};
+use super::{Decoded, config, is_key};
 use crate::AdminCommand;
 use crate::resp::options::{Refusal, SYNTAX, integer};
-use crate::resp::{RespCommand, RespQuery, Scan};
-use ringlane_types::call::Arguments;
-use ringlane_types::glob::PATTERN_BYTES_MAX;
-use ringlane_types::key::Databases;
+use crate::resp::{PopQuery, RespCommand, RespQuery, Scan};
+use ringlane_types::ValueType;
+use ringlane_types::call::{self, Arguments, Function};
+use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern};
+use ringlane_types::key::{Database, Databases};
 
 impl<'b> Invocation<'b, '_> {
     /// Passes a command without keys on to the node.
@@ -24,7 +25,34 @@ impl<'b> Invocation<'b, '_> {
                 self.ask(RespQuery::Scan(self.database, scan))
             }
             Info => self.ask(RespQuery::Info(self.few_arguments()?)),
-            ConfigGet => self.ask(RespQuery::Config(self.few_arguments()?)),
+            RandomKey => self.ask(RespQuery::RandomKey(self.database)),
+            Wait => {
+                let (replicas, millis) = (integer(self.argument()?)?, integer(self.argument()?)?);
+                if replicas < 0 || millis < 0 {
+                    return Err("ERR timeout is negative".into());
+                }
+                self.ask(RespQuery::WriteCopies)
+            }
+            Role => self.data(|answer| {
+                answer.list(3);
+                answer.bytes(b"master");
+                answer.integer(0);
+                answer.list(0);
+            }),
+            SlowLogGet | LatencyLatest | ModuleList => self.data(|answer| answer.list(0)),
+            SlowLogLen => self.data(|answer| answer.integer(0)),
+            SlowLogReset => self.word("OK"),
+            ConfigSet => self.ask(RespQuery::SetConfig(config::read_change(self.arguments)?)),
+            ConfigResetStat => self.admin(AdminCommand::Stats { argument: b"reset" }),
+            ConfigGet => {
+                let patterns = self.few_arguments()?;
+                patterns.into_iter().try_for_each(|pattern| checked_pattern(pattern).map(drop))?;
+                self.ask(RespQuery::Config(patterns))
+            }
+            SwapDb => {
+                let databases = self.swapped_databases()?;
+                self.ask(RespQuery::SwapDatabases(databases))
+            }
             FlushDb | FlushAll => {
                 // Memory is reclaimed in slices either way.
                 let is_known = |word: &[u8]| {
@@ -39,15 +67,69 @@ impl<'b> Invocation<'b, '_> {
                 };
                 self.admin(AdminCommand::FlushAll { databases, at: self.context.now })
             }
-            _ => unreachable!("{:?} is not for the node", self.command),
+            AclWhoAmI | AclCat | AclUsers | AclList | AclSetUser | AclDelUser | AclLog => {
+                return self.about_users();
+            }
+            _ => return self.about_cluster(),
         })
+    }
+
+    /// `key... seconds`
+    pub(super) fn pop_or_wait(self) -> Decoded<'b> {
+        /// Bytes of all keys: they are kept while the client waits.
+        const KEYS_BYTES_MAX: usize = 64 << 10;
+        let function = match self.command {
+            RespCommand::BLPop => Function::LPop,
+            RespCommand::BRPop => Function::RPop,
+            RespCommand::BZPopMin => Function::ZPopMin,
+            _ => Function::ZPopMax,
+        };
+        let all = self.few_arguments()?;
+        let count = all.count() - 1;
+        let mut rest = all;
+        if { all }.take(count).any(|key| !is_key(key)) {
+            return Err(KEY_LENGTH);
+        }
+        let bytes = all.0.len();
+        rest.nth(count - 1);
+        let keys = Arguments(&all.0[..bytes - rest.0.len()]);
+        if keys.0.len() > KEYS_BYTES_MAX {
+            return Err("ERR the keys to wait for are too long".into());
+        }
+        let seconds = rest.next().and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+        let seconds: f64 = seconds.ok_or("ERR timeout is not a float or out of range")?;
+        if seconds < 0.0 {
+            return Err("ERR timeout is negative".into());
+        }
+        let millis = seconds * 1000.0;
+        if !millis.is_finite() || millis > i64::MAX as f64 {
+            return Err("ERR timeout is out of range".into());
+        }
+        let (database, millis) = (self.database, millis.ceil() as u64);
+        Ok(self.ask(RespQuery::Pop(PopQuery { function, database, keys, millis })))
+    }
+
+    /// `SWAPDB number number`
+    fn swapped_databases(&mut self) -> Result<[Database; 2], Refusal> {
+        let mut number = |which| {
+            let number = self.arguments.next().and_then(call::integer);
+            number.ok_or_else(|| Refusal::Owned(format!("ERR invalid {which} DB index")))
+        };
+        let [first, second] = [number("first")?, number("second")?].map(|number| {
+            u64::try_from(number).ok().and_then(|number| self.context.limits.database(number))
+        });
+        first.zip(second).map(Into::into).ok_or("ERR DB index is out of range".into())
     }
 }
 
-/// A pattern that all keys may be compared with.
+/// A pattern that much may be compared with.
 fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Refusal> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(format!("ERR a pattern has at most {PATTERN_BYTES_MAX} bytes").into());
+    }
+    if Pattern::new(pattern).is_none() {
+        let refusal = format!("ERR the pattern has more than {PLACES_MAX} bytes between its stars");
+        return Err(refusal.into());
     }
     Ok(pattern)
 }
@@ -58,7 +140,7 @@ fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
     const COUNT: u32 = 10;
     let cursor = std::str::from_utf8(words.next().ok_or(SYNTAX)?).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse().ok()).ok_or("ERR invalid cursor")?;
-    let mut scan = Scan { cursor, pattern: None, count: COUNT };
+    let mut scan = Scan { cursor, pattern: None, value_type: None, count: COUNT };
     let mut has_type = true;
     while let Some(option) = words.next() {
         let value = words.next().ok_or(SYNTAX)?;
@@ -72,7 +154,11 @@ fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
                 scan.count = u32::try_from(count).unwrap_or(u32::MAX);
             }
             // Other types have no keys: a walk over none of them ends at once.
-            b"TYPE" => has_type = value.eq_ignore_ascii_case(b"string"),
+            b"TYPE" => {
+                let named = |it: &ValueType| value.eq_ignore_ascii_case(it.name().as_bytes());
+                scan.value_type = ValueType::ALL.into_iter().find(named);
+                has_type = scan.value_type.is_some();
+            }
             _ => return Err(SYNTAX),
         }
     }

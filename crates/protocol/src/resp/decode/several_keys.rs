@@ -7,11 +7,11 @@ use super::{Decoded, RespDecoder, is_key, request, stored};
 use crate::resp::{Part, RespCommand, RespForm};
 use crate::{Context, Reply, ReplyForm, Step};
 use ringlane_types::call::Arguments;
-use ringlane_types::command::Gather;
+use ringlane_types::command::{Categories, Gather};
 use ringlane_types::request::{Body, Delete, Get, Operation, Store};
 
 /// The keys of a command that are still to be requested.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeysLeft {
     command: RespCommand,
     count: u32,
@@ -27,6 +27,16 @@ impl KeysLeft {
     }
 }
 
+impl RespCommand {
+    /// Whether each of its keys, or names of channels, is asked for by a request of its own.
+    pub(super) fn asks_key_by_key(self) -> bool {
+        use RespCommand::*;
+        let command = &self.spec().command;
+        let is_whole = matches!(self, MSetNx | Watch) || self.is_transfer();
+        command.keys.are_many() && !is_whole || self.on_channel(b"").is_some()
+    }
+}
+
 impl RespDecoder {
     /// The request for the first of the keys.
     pub(super) fn first_key<'b>(
@@ -35,21 +45,19 @@ impl RespDecoder {
         input: &'b [u8],
     ) -> Decoded<'b> {
         let Invocation { command, arguments, consumed, context, .. } = *call;
-        let step = if command == RespCommand::MSet { 2 } else { 1 };
-        let mut words = 0;
-        // All keys are looked at before the first one is requested: an error for a later one would stand
-        // among the elements of an answer that has begun.
-        for word in arguments {
-            // Names of channels have other limits.
-            if words % step == 0 && !is_key(word) && command.on_channel(word).is_none() {
-                return Err(KEY_LENGTH);
-            }
-            words += 1;
+        let (step, places) = if command == RespCommand::MSet { (2, 0b10) } else { (1, 0b11) };
+        // An error for a later key would stand among the elements of an answer that has begun. Names of
+        // channels have other limits.
+        if call.words.unfit & places != 0
+            && !command.spec().command.categories.contain(Categories::PUBSUB)
+        {
+            return Err(KEY_LENGTH);
         }
-        if words % step != 0 {
+        let words = call.words.count - 1;
+        if !words.is_multiple_of(step) {
             return Err(wrong_number(command));
         }
-        let count = words / step;
+        let count = (words / step) as u32;
         let on_line = input[0] != b'*';
         let from = if on_line { first_word_end(input) } else { consumed - arguments.0.len() };
         Ok(self.next_key(KeysLeft { command, count, left: count, on_line }, input, from, context))
@@ -77,7 +85,7 @@ impl RespDecoder {
         let consumed = input.len() - rest.len();
         self.keys = (left > 1).then_some(KeysLeft { left: left - 1, ..keys });
         if let Some(command) = command.on_channel(key) {
-            let reply = ReplyForm::Resp(RespForm::new(keys.command, self.version3));
+            let reply = ReplyForm::Resp(RespForm::new(keys.command, self.is_version3()));
             let reply = Reply { form: reply, key: &[], tail: &[] };
             return Step::Channel { consumed, command, reply };
         }
@@ -101,7 +109,7 @@ impl RespDecoder {
             _ => Part::Inner,
         };
         let list = if command == RespCommand::MGet && left == count { count } else { 0 };
-        let form = RespForm { part, list, ..RespForm::new(command, self.version3) };
+        let form = RespForm { part, list, ..RespForm::new(command, self.is_version3()) };
         request(key, operation, form, consumed, context)
     }
 }

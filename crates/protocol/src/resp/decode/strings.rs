@@ -3,7 +3,9 @@
 use super::invocation::Invocation;
 use super::stored;
 use crate::resp::RespCommand;
-use crate::resp::options::{Refusal, SYNTAX, SetOptions, Unit, deadline, getex_deadline, integer};
+use crate::resp::options::{
+    IncrExOptions, Refusal, SYNTAX, SetOptions, Unit, deadline, getex_deadline, integer,
+};
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::request::{Body, Get as Read, Operation, Store, StoreMode};
 use ringlane_types::time::Deadline;
@@ -21,7 +23,6 @@ impl<'b> Invocation<'b, '_> {
                 let touch = getex_deadline(self.arguments, now)?;
                 Ok(Operation::Get(Read { touch, ..Read::default() }))
             }
-            StrLen => Ok(Operation::Get(Read::INSPECT)),
             Set => self.set(),
             SetNx => {
                 let value = self.argument()?;
@@ -43,6 +44,7 @@ impl<'b> Invocation<'b, '_> {
                 let append = Store { mode: StoreMode::Append, vivify, ..stored(value) };
                 Ok(Operation::Store(append))
             }
+            IncrEx => call(Function::IncrEx, self.increx_options()?),
             Incr => call(Function::IncrBy, Arguments(b"$1\r\n1\r\n")),
             Decr => call(Function::IncrBy, Arguments(b"$2\r\n-1\r\n")),
             DecrBy => {
@@ -56,6 +58,7 @@ impl<'b> Invocation<'b, '_> {
 
     /// `SET key value [options]`
     fn set(&mut self) -> Result<Operation<'b>, Refusal> {
+        let all = self.arguments;
         let value = self.arguments.next().ok_or(SYNTAX)?;
         let options = SetOptions::read(self.arguments, self.context.now)?;
         let deadline = options.deadline.unwrap_or(Deadline::NEVER);
@@ -66,6 +69,10 @@ impl<'b> Invocation<'b, '_> {
                 _ => StoreMode::Set,
             };
             return self.store(value, mode, deadline);
+        }
+        if options.deadline.is_none() {
+            // Without a time to convert they are passed on as they are: the value may be long.
+            return Ok(Operation::Call(Call::new(Function::Set, all)));
         }
         let millis = deadline.as_millis().to_string();
         let mut words = vec![value];
@@ -82,10 +89,19 @@ impl<'b> Invocation<'b, '_> {
         if let Some(wanted) = options.if_equal {
             words.extend([b"IFEQ", wanted]);
         }
+        words.extend([b"PXAT", millis.as_bytes()]);
+        Ok(Operation::Call(Call::new(Function::Set, self.list(&words))))
+    }
+
+    /// The options of INCREX with their names in capitals, and with the time at which it expires.
+    fn increx_options(&mut self) -> Result<Arguments<'b>, Refusal> {
+        let options = IncrExOptions::read(self.arguments, self.context.now)?;
+        let millis = options.deadline.unwrap_or(Deadline::NEVER).as_millis().to_string();
+        let mut words = options.words;
         if options.deadline.is_some() {
             words.extend([b"PXAT", millis.as_bytes()]);
         }
-        Ok(Operation::Call(Call::new(Function::Set, self.list(&words))))
+        Ok(self.list(&words))
     }
 
     fn store(
@@ -94,9 +110,14 @@ impl<'b> Invocation<'b, '_> {
         mode: StoreMode,
         deadline: Deadline,
     ) -> Result<Operation<'b>, Refusal> {
+        let value = self.body(value);
+        Ok(Operation::Store(Store { value, mode, deadline, ..stored(b"") }))
+    }
+
+    /// A value to be stored under the only key, or its length if that is too much.
+    pub(super) fn body(&self, value: &'b [u8]) -> Body<'b> {
         let bytes = value.len() as u64;
         let fits = self.context.limits.item_fits(self.key_bytes, 0, bytes);
-        let value = if fits { Body::Bytes(value) } else { Body::Refused(bytes) };
-        Ok(Operation::Store(Store { value, mode, deadline, ..stored(b"") }))
+        if fits { Body::Bytes(value) } else { Body::Refused(bytes) }
     }
 }

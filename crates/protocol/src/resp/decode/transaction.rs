@@ -9,7 +9,7 @@ use super::{Decoded, Mode, RespDecoder, is_key};
 use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Answer, Context, Step};
 use ringlane_types::call::Arguments;
-use ringlane_types::command::Access;
+use ringlane_types::command::{Access, Categories};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
 use ringlane_types::time::Deadline;
@@ -56,7 +56,8 @@ impl RespCommand {
     /// like, or depends on values itself, may not.
     fn is_collectable(self) -> bool {
         use RespCommand::*;
-        let is_alone = self == MSetNx || self.is_transfer();
+        let waits = self.spec().command.categories.contain(Categories::BLOCKING);
+        let is_alone = self == MSetNx || self.is_transfer() || waits;
         let is_on_keys = self.spec().command.access != Access::None && !is_alone;
         is_on_keys || matches!(self, Publish | SPublish | Ping | Echo | Time | Select | Unwatch)
     }
@@ -110,6 +111,9 @@ impl RespDecoder {
     /// Adds a key whose change is to keep EXEC from doing anything.
     pub fn watch(&mut self, watched: Watched) {
         let collected = self.transaction.get_or_insert_default();
+        if collected.refusal.is_some() {
+            return;
+        }
         collected.watched_bytes += watched.key.len() + size_of::<Watched>();
         collected.watched.push(watched);
     }
@@ -207,6 +211,10 @@ impl RespDecoder {
                 Ok(call.word("OK"))
             }
             Watch if is_open => Err("ERR WATCH inside MULTI is not allowed".into()),
+            Watch if self.collected_bytes() > call.context.limits.transaction_bytes_max => {
+                self.drop_collected();
+                Err(TOO_LONG.into())
+            }
             Watch => match { call.arguments }.all(is_key) {
                 true => Ok(call.transact(TransactionCommand::Watch(call.arguments))),
                 false => Err(KEY_LENGTH),
@@ -221,6 +229,8 @@ impl Collected {
         self.refusal = Some(refusal);
         self.commands = Vec::new();
         self.count = 0;
+        // Nothing will be performed, whether they change or not.
+        (self.watched, self.watched_bytes) = (Vec::new(), 0);
     }
 }
 

@@ -5,7 +5,8 @@ use super::{MetaForm, flags};
 use crate::line_buffer::LineBuffer;
 use crate::numbers::strict_u64;
 use crate::text::encode::{
-    BUSY, OUT_OF_MEMORY, OUT_OF_MEMORY_STORING, TOO_LARGE, UNCERTAIN, quorum_not_reached,
+    BUSY, FORBIDDEN, OUT_OF_MEMORY, OUT_OF_MEMORY_STORING, TOO_LARGE, UNCERTAIN, WRONG_TYPE,
+    quorum_not_reached,
 };
 use crate::text::line::Tokens;
 use crate::{Output, Reply};
@@ -30,6 +31,8 @@ pub fn encode(
         Response::Uncertain => return out.bytes(UNCERTAIN),
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Busy => return out.bytes(BUSY),
+        Response::Forbidden => return out.bytes(FORBIDDEN),
+        Response::WrongType => return out.bytes(WRONG_TYPE),
         _ => {}
     }
     match form {

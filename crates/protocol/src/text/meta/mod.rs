@@ -18,7 +18,7 @@ pub(super) use decode::decode;
 pub use encode::encode;
 
 /// Maximum bytes of flags that a [`Reply`](crate::Reply) repeats.
-pub const TAIL_BYTES_MAX: usize = 640;
+pub(crate) const TAIL_BYTES_MAX: usize = 640;
 
 /// The form of the answer to a meta command, besides its return flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,132 @@
+//! What a user may say in Redis' protocol, and the commands about users.
+//!
+//! A command is checked as a whole, before any part of it is performed or kept for a transaction. Only the plain
+//! GET and SET come past here unchecked; the engine checks them, as it does requests of other protocols.
+
+use std::sync::Arc;
+
+use super::invocation::{Invocation, too_long};
+use super::{About, Decoded, RespDecoder, WORDS_AT_ONCE_MAX};
+use crate::resp::options::{integer, shown};
+use crate::resp::{AclQuery, RESP_COMMANDS, RespCommand, RespForm, RespQuery, introspection};
+use crate::{AdminCommand, Context, Reply, ReplyForm, Step};
+use ringlane_types::call::{self, Arguments};
+use ringlane_types::command::{Categories, Keys};
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::users::{Denial, KeyUse, Rights, User};
+
+impl RespDecoder {
+    /// The decoder of a client that is `user` without logging in.
+    pub(crate) fn of_user(user: Arc<User>) -> Self {
+        let about = About { user: Some(user), ..About::default() };
+        Self { about: Some(Box::new(about)), ..Self::default() }
+    }
+
+    /// The rights of its user, unless they are unlimited.
+    #[inline]
+    pub(super) fn limited_rights(&self) -> Option<&Rights> {
+        self.about.as_ref()?.user.as_ref()?.limited_rights()
+    }
+
+    /// The refusal of a command of so many `words`, if its user may not give it.
+    #[cold]
+    pub(super) fn denial<'b>(
+        &self,
+        command: RespCommand,
+        (count, words): (usize, Arguments<'_>),
+        consumed: usize,
+        context: &Context<'_>,
+    ) -> Option<Decoded<'b>> {
+        if count > WORDS_AT_ONCE_MAX {
+            return Some(Err(too_long(command, context.limits.command_bytes_max())));
+        }
+        let denial = check(self.limited_rights()?, command, (count, words), self.database).err()?;
+        let reply = Reply::plain(ReplyForm::Resp(RespForm::new(command, self.is_version3())));
+        Some(Ok(Step::Admin { consumed, command: AdminCommand::Denied(denial), reply }))
+    }
+}
+
+fn check(
+    rights: &Rights,
+    command: RespCommand,
+    (count, words): (usize, Arguments<'_>),
+    database: Database,
+) -> Result<(), Denial> {
+    use RespCommand::{
+        ClientTracking, PSubscribe, Publish, SPublish, SSubscribe, Select, Subscribe,
+    };
+    use RespCommand::{PubSubChannels, PubSubShardChannels, SwapDb};
+    if command.is_for_strangers() {
+        return Ok(());
+    }
+    let spec = &command.spec().command;
+    rights.check_command(spec.name, spec.categories)?;
+    let (wanted, mut arguments) = (KeyUse::of(spec.categories), words.skip(1));
+    if spec.keys != Keys::NONE {
+        rights.check_databases(Databases::only(database))?;
+        let mut keys = introspection::keys_among(words, count, spec.keys);
+        return keys.try_for_each(|key| rights.check_key(key, wanted));
+    }
+    match command {
+        Publish | SPublish => arguments.take(1).try_for_each(|name| rights.check_channel(name)),
+        Subscribe | SSubscribe => arguments.try_for_each(|name| rights.check_channel(name)),
+        PSubscribe => arguments.try_for_each(|pattern| rights.check_channel_pattern(pattern)),
+        RespCommand::PubSubNumSub | RespCommand::PubSubShardNumSub => {
+            arguments.skip(1).try_for_each(|name| rights.check_channel(name))
+        }
+        PubSubChannels | PubSubShardChannels => rights.check_channel_pattern(b"*"),
+        Select => {
+            let number = arguments.next().and_then(call::integer);
+            let chosen = number.and_then(|number| Database::new(number.try_into().ok()?));
+            chosen.map_or(Ok(()), |chosen| rights.check_databases(Databases::only(chosen)))
+        }
+        // A broadcast names the keys that change, of every database.
+        ClientTracking if !arguments.any(|word| word.eq_ignore_ascii_case(b"BCAST")) => Ok(()),
+        ClientTracking | SwapDb => {
+            rights.check_databases(Databases::ALL).and(rights.check_all_keys(wanted))
+        }
+        _ if spec.categories.contain(Categories::KEYSPACE) => {
+            rights.check_databases(Databases::only(database)).and(rights.check_all_keys(wanted))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl<'b> Invocation<'b, '_> {
+    /// `ACL subcommand ...`
+    pub(super) fn about_users(self) -> Decoded<'b> {
+        use RespCommand::*;
+        /// As in Redis.
+        const LOG_ENTRIES: usize = 10;
+        let all = self.few_arguments()?;
+        let mut rest = all;
+        Ok(self.ask(RespQuery::Acl(match (self.command, rest.next()) {
+            (AclCat, category) => return self.list_category(category),
+            (AclWhoAmI, _) => AclQuery::WhoAmI,
+            (AclUsers, _) => AclQuery::Names,
+            (AclList, _) => AclQuery::Rules,
+            (AclSetUser, Some(name)) => AclQuery::Set(name, rest),
+            (AclDelUser, _) => AclQuery::Delete(all),
+            (AclLog, None) => AclQuery::Log(LOG_ENTRIES),
+            (AclLog, Some(word)) if word.eq_ignore_ascii_case(b"RESET") => AclQuery::ResetLog,
+            (AclLog, Some(count)) => AclQuery::Log(integer(count)?.max(0) as usize),
+            (other, _) => unreachable!("{other:?} is not about users"),
+        })))
+    }
+
+    /// The commands of a category, or all categories.
+    fn list_category(&self, name: Option<&[u8]>) -> Decoded<'b> {
+        let names: Vec<&str> = match name.map(|name| Categories::named(name).ok_or(name)) {
+            None => Categories::NAMES.iter().map(|(_, name)| *name).collect(),
+            Some(Err(name)) => return Err(format!("ERR Unknown category '{}'", shown(name)).into()),
+            Some(Ok(category)) => {
+                let specs = RESP_COMMANDS.iter().map(|spec| &spec.command);
+                specs.filter(|spec| spec.categories.contain(category)).map(|it| it.name).collect()
+            }
+        };
+        Ok(self.data(|answer| {
+            answer.list(names.len());
+            names.iter().for_each(|name| answer.bytes(name.to_lowercase().as_bytes()));
+        }))
+    }
+}

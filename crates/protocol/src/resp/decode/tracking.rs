@@ -1,0 +1,219 @@
+//! Client-side caching: of which keys a client wants to hear when they change (CLIENT TRACKING and CLIENT
+//! CACHING).
+
+use super::RespDecoder;
+use super::invocation::Invocation;
+use crate::Step;
+use crate::resp::options::{Refusal, SYNTAX, is_on, shown};
+use crate::resp::{ChannelCommand, RespCommand, Tracking, TrackingMode};
+use ringlane_types::command::Access;
+
+/// What a client has chosen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Tracked {
+    mode: TrackingMode,
+    no_loop: bool,
+    /// The next command differs from the others: CLIENT CACHING.
+    is_exception: bool,
+}
+
+impl Tracked {
+    /// Whether it is told of changes of what it reads now.
+    fn holds(self) -> bool {
+        match self.mode {
+            TrackingMode::Off | TrackingMode::Broadcast => false,
+            TrackingMode::Reads => true,
+            TrackingMode::OptIn => self.is_exception,
+            TrackingMode::OptOut => !self.is_exception,
+        }
+    }
+}
+
+const MODE_SWITCH: Refusal = Refusal::Borrowed(
+    "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
+     re-enabling it with a different mode.",
+);
+const OPTION_SWITCH: Refusal = Refusal::Borrowed(
+    "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then \
+     re-enabling it with a different mode.",
+);
+
+impl RespDecoder {
+    /// Whether the client is told of any changes.
+    pub fn is_tracking(&self) -> bool {
+        self.tracked().mode != TrackingMode::Off
+    }
+
+    /// `CLIENT TRACKING ON|OFF [BCAST] [PREFIX prefix]... [OPTIN] [OPTOUT] [NOLOOP]`
+    pub(super) fn choose_tracking<'b>(
+        &self,
+        mut call: Invocation<'b, '_>,
+    ) -> Result<Step<'b>, Refusal> {
+        let is_on = is_on(call.argument()?)?;
+        let (mut broadcasts, mut opts_in, mut opts_out, mut no_loop) = (false, false, false, false);
+        let mut prefixes = Vec::new();
+        let mut words = call.few_arguments()?;
+        while let Some(word) = words.next() {
+            match &word.to_ascii_uppercase()[..] {
+                b"BCAST" => broadcasts = true,
+                b"OPTIN" => opts_in = true,
+                b"OPTOUT" => opts_out = true,
+                b"NOLOOP" => no_loop = true,
+                b"PREFIX" => prefixes.push(words.next().ok_or(SYNTAX)?),
+                b"REDIRECT" => {
+                    return Err(
+                        "ERR REDIRECT is not supported: HELLO 3 lets the connection itself \
+                                be told"
+                            .into(),
+                    );
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        let mode = match (broadcasts, opts_in, opts_out) {
+            _ if !is_on => TrackingMode::Off,
+            (true, ..) => TrackingMode::Broadcast,
+            (_, true, _) => TrackingMode::OptIn,
+            (_, _, true) => TrackingMode::OptOut,
+            _ => TrackingMode::Reads,
+        };
+        let former = self.tracked().mode;
+        let switches = is_on && former != TrackingMode::Off && former != mode;
+        if is_on && !broadcasts && !prefixes.is_empty() {
+            return Err("ERR PREFIX option requires BCAST mode to be enabled".into());
+        }
+        if switches && [former, mode].contains(&TrackingMode::Broadcast) {
+            return Err(MODE_SWITCH);
+        }
+        if broadcasts && (opts_in || opts_out) {
+            return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".into());
+        }
+        if opts_in && opts_out {
+            return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".into());
+        }
+        if switches {
+            return Err(OPTION_SWITCH);
+        }
+        if mode == TrackingMode::Broadcast {
+            if prefixes.is_empty() {
+                prefixes.push(b"");
+            }
+            self.check_prefixes(&prefixes)?;
+        }
+        let prefixes = call.list(&prefixes);
+        Ok(call.channel(ChannelCommand::Track(Tracking { mode, no_loop, prefixes })))
+    }
+
+    /// A key is told once, so no prefix may begin with another.
+    fn check_prefixes(&self, new: &[&[u8]]) -> Result<(), Refusal> {
+        let known = self.about.as_ref().map_or(&[][..], |about| &about.prefixes);
+        for (at, prefix) in new.iter().enumerate() {
+            let overlaps = |other: &[u8]| other.starts_with(prefix) || prefix.starts_with(other);
+            if let Some(other) = known.iter().find(|other| overlaps(other)) {
+                return Err(format!(
+                    "ERR Prefix '{}' overlaps with an existing prefix '{}'. Prefixes for a single \
+                     client must not overlap.",
+                    shown(prefix),
+                    shown(other)
+                )
+                .into());
+            }
+            if let Some(other) = new[at + 1..].iter().find(|other| overlaps(other)) {
+                return Err(format!(
+                    "ERR Prefix '{}' overlaps with another provided prefix '{}'. Prefixes for a \
+                     single client must not overlap.",
+                    shown(prefix),
+                    shown(other)
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes what holds from now on.
+    pub fn note_tracking(&mut self, tracking: &Tracking<'_>) {
+        let Tracking { mode, no_loop, prefixes } = *tracking;
+        self.set_tracked(Tracked { mode, no_loop, is_exception: false });
+        let about = self.about.get_or_insert_default();
+        if mode == TrackingMode::Broadcast {
+            about.prefixes.extend(prefixes.map(Into::into));
+            about.prefixes.sort_unstable();
+        } else {
+            about.prefixes = Vec::new();
+        }
+    }
+
+    /// `CLIENT CACHING YES|NO`
+    pub(super) fn choose_caching(&mut self, word: &[u8]) -> Result<(), Refusal> {
+        let tracked = self.tracked();
+        match (&word.to_ascii_uppercase()[..], tracked.mode) {
+            (b"YES", TrackingMode::OptIn) | (b"NO", TrackingMode::OptOut) => {
+                self.set_tracked(Tracked { is_exception: true, ..tracked });
+                Ok(())
+            }
+            (b"YES" | b"NO", TrackingMode::Off) => Err("ERR CLIENT CACHING can be called only \
+                 when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
+                .into()),
+            (b"YES", _) => Err("ERR CLIENT CACHING YES is only valid when tracking is enabled in \
+                                OPTIN mode."
+                .into()),
+            (b"NO", _) => Err("ERR CLIENT CACHING NO is only valid when tracking is enabled in \
+                               OPTOUT mode."
+                .into()),
+            _ => Err(SYNTAX),
+        }
+    }
+
+    /// `CLIENT TRACKINGINFO`
+    pub(super) fn describe_tracking<'b>(&self, call: &Invocation<'b, '_>) -> Step<'b> {
+        let Tracked { mode, no_loop, is_exception } = self.tracked();
+        let is_on = mode != TrackingMode::Off;
+        let flags = [
+            (!is_on, "off"),
+            (is_on, "on"),
+            (mode == TrackingMode::Broadcast, "bcast"),
+            (mode == TrackingMode::OptIn, "optin"),
+            (mode == TrackingMode::OptIn && is_exception, "caching-yes"),
+            (mode == TrackingMode::OptOut, "optout"),
+            (mode == TrackingMode::OptOut && is_exception, "caching-no"),
+            (no_loop, "noloop"),
+        ];
+        let prefixes = self.about.as_ref().map_or(&[][..], |about| &about.prefixes);
+        call.data(|answer| {
+            answer.map(3);
+            answer.bytes(b"flags");
+            answer.set(flags.iter().filter(|(holds, _)| *holds).count());
+            flags
+                .iter()
+                .filter(|(holds, _)| *holds)
+                .for_each(|(_, flag)| answer.bytes(flag.as_bytes()));
+            answer.bytes(b"redirect");
+            answer.integer(if is_on { 0 } else { -1 });
+            answer.bytes(b"prefixes");
+            answer.list(prefixes.len());
+            prefixes.iter().for_each(|prefix| answer.bytes(prefix));
+        })
+    }
+
+    /// Marks a step if the client is to be told when the keys that it reads change.
+    pub(super) fn mark_tracked(&mut self, step: &mut Step<'_>) {
+        use RespCommand::*;
+        let tracked = self.tracked();
+        if tracked.mode == TrackingMode::Off {
+            return;
+        }
+        let reads = self
+            .command
+            .is_some_and(|it| it == Exec || it.spec().command.access_max == Access::Read);
+        if tracked.holds() && reads {
+            step.mark_tracked();
+        }
+        let is_open = self.collected_count().is_some() && self.command != Some(Exec);
+        let is_about_client =
+            self.command.is_some_and(|command| command.spec().command.name.starts_with("CLIENT"));
+        if tracked.is_exception && self.keys.is_none() && !is_open && !is_about_client {
+            self.set_tracked(Tracked { is_exception: false, ..tracked });
+        }
+    }
+}
