@@ -97,7 +97,7 @@ impl Breaker {
     }
 
     /// A request admitted by [`Breaker::admits`] was not sent after all.
-    pub fn not_sent(&mut self, now: Instant) {
+    pub(crate) fn not_sent(&mut self, now: Instant) {
         if let State::HalfOpen { .. } = self.state {
             self.state = State::Open { until: now };
         }
@@ -138,6 +138,14 @@ impl Breaker {
         self.state = State::Closed { since: now, requests: 0, failures: 0 };
         debug_assert!(self.state(now) == BreakerState::Closed);
         closes
+    }
+
+    /// When the window began in which requests are counted, and how many there were.
+    pub(crate) fn window(&self) -> (Instant, u32) {
+        match self.state {
+            State::Closed { since, requests, .. } => (since, requests),
+            State::Open { until } | State::HalfOpen { until } => (until, 0),
+        }
     }
 
     /// Its current state.

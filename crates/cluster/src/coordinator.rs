@@ -30,7 +30,8 @@
 //! does not count as a failure.
 //!
 //! Nothing here blocks: operations in progress are in a table, replies find them by id, and a check
-//! every [`CHECK_EVERY`] resends what was lost, asks further replicas or gives up. What each does is
+//! every [`CHECK_EVERY`] resends what was lost, asks further replicas or gives up. Reads ask another
+//! one sooner (`hedging`). What each does is
 //! its phase; see `operation`, and `progress` for what drives it.
 
 use std::collections::VecDeque;
@@ -68,6 +69,7 @@ mod congested;
 mod duties;
 mod forwarding;
 mod handoff;
+mod hedging;
 mod key_queue;
 mod newest;
 mod notices;
@@ -94,6 +96,7 @@ use anti_entropy::AntiEntropy;
 use attempts::Attempts;
 use congested::{RoomQueues, Sent};
 use duties::Duties;
+use hedging::Hedging;
 use key_queue::{KeyQueues, QueueKey};
 use operation::{Asked, Kind, Origin, Progress};
 use operations::Operations;
@@ -121,6 +124,14 @@ pub struct ClientRef {
     pub generation: u32,
     /// The request's place in its pipeline.
     pub sequence: u32,
+}
+
+impl ClientRef {
+    /// The number of the connection: unique on its node, never 0.
+    pub fn number(&self) -> u64 {
+        let connection = u64::from(self.generation) << 32 | u64::from(self.connection);
+        (connection << 8 & i64::MAX as u64 | u64::from(self.core & 0xff)) + 1
+    }
 }
 
 /// What the coordinator needs done outside.
@@ -182,6 +193,7 @@ pub struct Coordinator {
     room_queues: RoomQueues,
     /// When operations are to be checked, in order.
     checks: VecDeque<(Instant, OperationId)>,
+    hedging: Hedging,
     hints: Hints,
     attempts: Attempts,
     promises: Promises,
@@ -198,6 +210,8 @@ pub struct Coordinator {
 enum Timer {
     /// An operation is to be checked.
     Checks,
+    /// A read may be late.
+    Hedges,
     /// A part of a range is to be requested.
     Pulls,
     /// A former holder that is waited for will have been dead for too long.
@@ -216,9 +230,9 @@ impl From<Timer> for usize {
     }
 }
 
-type Timers = super::timers::Timers<Timer, 6>;
+type Timers = super::timers::Timers<Timer, 7>;
 
-const _: () = assert!(Timer::Hints as usize + 1 == 6, "the table has a place for each timer");
+const _: () = assert!(Timer::Hints as usize + 1 == 7, "the table has a place for each timer");
 
 type Members = ArrayVec<(NodeKey, Boot), REPLICAS_MAX>;
 
@@ -241,6 +255,7 @@ impl Coordinator {
             key_queues: KeyQueues::new(hasher()),
             room_queues: RoomQueues::new(hasher()),
             checks: VecDeque::new(),
+            hedging: Hedging::default(),
             hints: Hints::new(settings.hints),
             attempts: Attempts::new(settings.hash_secret.clone()),
             promises: Promises::default(),
@@ -273,9 +288,14 @@ impl Coordinator {
         (self.hints.counters(), count, bytes)
     }
 
+    /// When the oldest write was made that an absent replica still lacks; `None` if there is none.
+    pub fn oldest_hint(&self) -> Option<Instant> {
+        self.hints.oldest()
+    }
+
     /// The keys of other nodes that are hot here, hottest first.
-    pub fn hot_keys(&self) -> Vec<HotKey> {
-        self.hot_keys.list()
+    pub fn hot_keys(&self, now: Instant) -> Vec<HotKey> {
+        self.hot_keys.list(now)
     }
 
     /// Operations in progress.
@@ -384,9 +404,12 @@ impl Coordinator {
         let untold = Request { hash: request.hash.public(), ..*request };
         codec::encode_request(&untold, &mut task.request);
         let id = task.id;
-        if self.settings.replication.replicas() > 1
-            && !self.key_queues.enter(QueueKey::of(asker, self.hash(request.full_key())), id)
-        {
+        let queue = |this: &Self| QueueKey::of(asker, this.hash(request.full_key()));
+        // Half, so that the message around the request need not be measured.
+        let keeps_order = self.settings.replication.replicas() > 1
+            || bytes > crate::flow::LONG_BYTES / 2
+            || !self.key_queues.is_empty() && self.key_queues.has(queue(self));
+        if keeps_order && !self.key_queues.enter(queue(self), asker.sequence, id) {
             operation.phase = Phase::Queued;
             return self.operations.give_back(operation, Progress::Waits);
         }
@@ -497,6 +520,7 @@ impl Coordinator {
 
     /// Does what is due. To be called when the deadline has passed; harmless at any time.
     pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        self.run_hedges(turn);
         self.run_checks(turn);
         self.begin_queued(turn);
         let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();

@@ -1,96 +1,80 @@
-//! Frames between nodes: authenticated, and never accepted twice.
+//! Frames between nodes: encrypted, authenticated, and never accepted twice.
 //!
 //! A frame carries one core's messages of a turn for a peer, usually many. With a cluster key each
-//! frame ends in a tag over everything before it, and its sequence number is accepted once: a frame
+//! frame is encrypted and ends in a tag over all of it, and its sequence number is accepted once: a frame
 //! recorded and replayed by an eavesdropper is refused, in the same session by the number, in
-//! another one by the tag, since every session has its own keys (see `handshake`). Nothing is
-//! encrypted.
+//! another one by the tag, since every session has its own keys (see `handshake`).
 //!
 //! ```text
 //! | body length u32 | sequence u64 | body | tag, 16 bytes, only with a key |     little-endian
 //! ```
 //!
-//! The tag is BLAKE3's keyed hash, cut to 128 bits: one pass without a second hash around it
-//! (HMAC hashes short frames twice and lacks SIMD for long ones), safe to reuse a key with
-//! (Poly1305 is not), and an official MAC with 128 bits of strength (SipHash has 64 or less).
+//! The cipher is AES-256-GCM, with the sequence number as its nonce and the head as associated data.
 //! Frames may overtake each other within a window, so several connections can share a session.
 
-use std::fmt;
+use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
+
+use super::keys::{AuthKey, TAG_BYTES};
 
 /// Bytes of a frame before its body.
 pub const HEAD_BYTES: usize = 12;
 
-/// Bytes of the tag that ends a frame when there is a key.
-pub const TAG_BYTES: usize = 16;
+/// Frames under one key. At 128 KiB each that is less than TLS allows the same cipher (RFC 8446, 5.5).
+const EPOCH_FRAMES: u64 = 1 << 20;
 
 /// Maximum length of a frame's body. A longer one is refused before it arrives.
 pub const BODY_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
 /// Sequence numbers this far below the greatest one seen are still remembered; older ones are
 /// refused as if seen before.
-pub const REPLAY_WINDOW: u64 = 1024;
+pub(crate) const REPLAY_WINDOW: u64 = 1024;
 
 const _: () = {
     assert!(BODY_BYTES_MAX <= u32::MAX as usize - HEAD_BYTES - TAG_BYTES, "a length has 32 bits");
     assert!(REPLAY_WINDOW.is_multiple_of(64), "one bit for each number");
-    assert!(TAG_BYTES <= 32, "a tag is cut from a hash of 32 bytes");
 };
 
-/// A secret of the cluster or of one session.
-#[derive(Clone, PartialEq, Eq)]
-pub struct AuthKey([u8; 32]);
+/// The cipher of one direction of a session.
+#[derive(Debug)]
+struct Cipher {
+    session_key: AuthKey,
+    epoch: u64,
+    epoch_key: Aes256Gcm,
+}
 
-impl AuthKey {
-    /// The key derived from the contents of a key file.
-    pub fn from_file_contents(contents: &[u8]) -> Self {
-        Self(blake3::derive_key("ringlane cluster key 1", contents))
+impl Cipher {
+    fn new(session_key: AuthKey) -> Box<Self> {
+        Box::new(Self { epoch: 0, epoch_key: epoch_key(&session_key, 0), session_key })
     }
 
-    /// A key for one purpose, which reveals nothing about this one or its other children.
-    pub fn child(&self, purpose: &[&[u8]]) -> Self {
-        let mut hasher = blake3::Hasher::new_keyed(&self.0);
-        for part in purpose {
-            hasher.update(&(part.len() as u64).to_le_bytes());
-            hasher.update(part);
+    /// Key and nonce of the frame with this number.
+    fn of_frame(&mut self, sequence: u64) -> (&Aes256Gcm, [u8; 12]) {
+        let epoch = sequence / EPOCH_FRAMES;
+        if epoch != self.epoch {
+            (self.epoch, self.epoch_key) = (epoch, epoch_key(&self.session_key, epoch));
         }
-        Self(*hasher.finalize().as_bytes())
-    }
-
-    /// The tag of the concatenated `parts`.
-    pub fn tag(&self, parts: &[&[u8]]) -> [u8; TAG_BYTES] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.0);
-        parts.iter().for_each(|part| {
-            hasher.update(part);
-        });
-        let mut tag = [0; TAG_BYTES];
-        tag.copy_from_slice(&hasher.finalize().as_bytes()[..TAG_BYTES]);
-        tag
-    }
-
-    /// Whether `tag` is the tag of `parts`, in time that does not depend on where it differs.
-    pub fn verifies(&self, parts: &[&[u8]], tag: &[u8]) -> bool {
-        let right = self.tag(parts);
-        tag.len() == TAG_BYTES && right.iter().zip(tag).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
+        let mut nonce = [0; 12];
+        nonce[4..].copy_from_slice(&sequence.to_be_bytes());
+        (&self.epoch_key, nonce)
     }
 }
 
-impl fmt::Debug for AuthKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AuthKey(..)")
-    }
+fn epoch_key(session_key: &AuthKey, epoch: u64) -> Aes256Gcm {
+    let key = session_key.child(&[b"epoch", &epoch.to_le_bytes()]);
+    Aes256Gcm::new(key.bytes().into())
 }
 
 /// Creates the frames of one direction of a session.
 #[derive(Debug)]
 pub struct Sealer {
-    key: Option<AuthKey>,
+    cipher: Option<Box<Cipher>>,
     sequence: u64,
 }
 
 impl Sealer {
-    /// Frames under `key`, or unauthenticated ones.
+    /// Frames under `key`, which no other sealer may ever have, or plain ones.
     pub fn new(key: Option<AuthKey>) -> Self {
-        Self { key, sequence: 0 }
+        Self { cipher: key.map(Cipher::new), sequence: 0 }
     }
 
     /// Begins a frame at the end of `out` and returns its start. The caller appends the body and
@@ -109,9 +93,11 @@ impl Sealer {
         self.sequence += 1;
         out[start..start + 4].copy_from_slice(&(body_bytes as u32).to_le_bytes());
         out[start + 4..start + HEAD_BYTES].copy_from_slice(&self.sequence.to_le_bytes());
-        if let Some(key) = &self.key {
-            let tag = key.tag(&[&out[start..]]);
-            out.extend_from_slice(&tag);
+        if let Some(cipher) = &mut self.cipher {
+            let (key, nonce) = cipher.of_frame(self.sequence);
+            let (head, body) = out[start..].split_at_mut(HEAD_BYTES);
+            let tag = key.encrypt_inout_detached(&nonce.into(), head, body.into());
+            out.extend_from_slice(&tag.expect("the cipher takes 64 GiB"));
         }
     }
 }
@@ -147,18 +133,23 @@ pub enum Opened<'b> {
 /// Verifies the frames of one direction of a session.
 #[derive(Debug)]
 pub struct Opener {
-    key: Option<AuthKey>,
+    cipher: Option<Box<Cipher>>,
     window: ReplayWindow,
 }
 
 impl Opener {
-    /// Frames under `key`, or unauthenticated ones.
+    /// Frames under `key`, or plain ones.
     pub fn new(key: Option<AuthKey>) -> Self {
-        Self { key, window: ReplayWindow::default() }
+        Self { cipher: key.map(Cipher::new), window: ReplayWindow::default() }
     }
 
-    /// Reads the frame at the beginning of `input`, which may be anything.
-    pub fn open<'b>(&mut self, input: &'b [u8]) -> Result<Opened<'b>, LinkFrameError> {
+    /// Reads the frame at the beginning of `input`, which may be anything. An encrypted body is decrypted
+    /// in `scratch`.
+    pub fn open<'b>(
+        &mut self,
+        input: &'b [u8],
+        scratch: &'b mut Vec<u8>,
+    ) -> Result<Opened<'b>, LinkFrameError> {
         let Some(head) = input.first_chunk::<HEAD_BYTES>() else {
             return Ok(Opened::Incomplete { bytes: HEAD_BYTES });
         };
@@ -168,20 +159,29 @@ impl Opener {
             return Err(LinkFrameError::TooLong);
         }
         let sealed = HEAD_BYTES + body_bytes;
-        let consumed = sealed + if self.key.is_some() { TAG_BYTES } else { 0 };
+        let consumed = sealed + if self.cipher.is_some() { TAG_BYTES } else { 0 };
         if input.len() < consumed {
             return Ok(Opened::Incomplete { bytes: consumed });
         }
-        if let Some(key) = &self.key
-            && !key.verifies(&[&input[..sealed]], &input[sealed..consumed])
-        {
-            return Err(LinkFrameError::Forged);
+        let mut body = &input[HEAD_BYTES..consumed];
+        if let Some(cipher) = &mut self.cipher {
+            let (key, nonce) = cipher.of_frame(sequence);
+            let (encrypted, tag) = body.split_last_chunk::<TAG_BYTES>().expect("counted above");
+            encrypted.clone_into(scratch);
+            key.decrypt_inout_detached(
+                &nonce.into(),
+                head,
+                scratch.as_mut_slice().into(),
+                tag.into(),
+            )
+            .map_err(|_| LinkFrameError::Forged)?;
+            body = scratch;
         }
         if !self.window.accept(sequence) {
             return Err(LinkFrameError::Replayed);
         }
         debug_assert!(!self.window.clone().accept(sequence), "a frame is accepted once");
-        Ok(Opened::Frame { consumed, body: &input[HEAD_BYTES..sealed] })
+        Ok(Opened::Frame { consumed, body })
     }
 }
 
@@ -247,9 +247,9 @@ mod tests {
         out
     }
 
-    fn whole<'b>(opener: &mut Opener, input: &'b [u8]) -> &'b [u8] {
-        match opener.open(input).unwrap() {
-            Opened::Frame { consumed, body } if consumed == input.len() => body,
+    fn whole(opener: &mut Opener, input: &[u8]) -> Vec<u8> {
+        match opener.open(input, &mut Vec::new()).unwrap() {
+            Opened::Frame { consumed, body } if consumed == input.len() => body.to_vec(),
             other => panic!("{other:?}"),
         }
     }
@@ -260,7 +260,10 @@ mod tests {
             let bytes = frame(&mut Sealer::new(key.clone()), b"hello");
             let mut opener = Opener::new(key);
             for cut in 0..bytes.len() {
-                assert!(matches!(opener.open(&bytes[..cut]), Ok(Opened::Incomplete { .. })));
+                assert!(matches!(
+                    opener.open(&bytes[..cut], &mut Vec::new()),
+                    Ok(Opened::Incomplete { .. })
+                ));
             }
             assert_eq!(whole(&mut opener, &bytes), b"hello");
         }
@@ -275,7 +278,19 @@ mod tests {
             assert_eq!(whole(&mut opener, &frames[n]), [n as u8]);
         }
         for frame in &frames {
-            assert_eq!(opener.open(frame), Err(LinkFrameError::Replayed));
+            assert_eq!(opener.open(frame, &mut Vec::new()), Err(LinkFrameError::Replayed));
+        }
+    }
+
+    #[test]
+    fn no_frame_shows_its_body_or_resembles_another_across_a_change_of_epoch() {
+        let mut sealer = Sealer { sequence: EPOCH_FRAMES - 3, ..Sealer::new(key(b"secret")) };
+        let mut opener = Opener::new(key(b"secret"));
+        let frames = [(); 4].map(|()| frame(&mut sealer, b"the same"));
+        let mut seen = std::collections::HashSet::from([&b"the same"[..]]);
+        for number in [0, 2, 1, 3] {
+            assert!(seen.insert(&frames[number][HEAD_BYTES..][..8]));
+            assert_eq!(whole(&mut opener, &frames[number]), b"the same");
         }
     }
 
@@ -286,24 +301,34 @@ mod tests {
             let mut changed = bytes.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
             let mut opener = Opener::new(key(b"secret"));
-            assert_eq!(opener.open(&changed), Err(LinkFrameError::Forged), "bit {bit}");
+            assert_eq!(
+                opener.open(&changed, &mut Vec::new()),
+                Err(LinkFrameError::Forged),
+                "bit {bit}"
+            );
         }
     }
 
     #[test]
     fn a_frame_of_another_key_is_refused() {
         let bytes = frame(&mut Sealer::new(key(b"one")), b"value");
-        assert_eq!(Opener::new(key(b"two")).open(&bytes), Err(LinkFrameError::Forged));
+        assert_eq!(
+            Opener::new(key(b"two")).open(&bytes, &mut Vec::new()),
+            Err(LinkFrameError::Forged)
+        );
         let child = key(b"one").unwrap().child(&[b"a", b"bc"]);
         assert_ne!(child, key(b"one").unwrap().child(&[b"ab", b"c"]));
-        assert_eq!(Opener::new(Some(child)).open(&bytes), Err(LinkFrameError::Forged));
+        assert_eq!(
+            Opener::new(Some(child)).open(&bytes, &mut Vec::new()),
+            Err(LinkFrameError::Forged)
+        );
     }
 
     #[test]
     fn an_endless_frame_is_refused_from_its_head() {
         let mut head = [0xff; HEAD_BYTES];
         head[4..].fill(1);
-        assert_eq!(Opener::new(None).open(&head), Err(LinkFrameError::TooLong));
+        assert_eq!(Opener::new(None).open(&head, &mut Vec::new()), Err(LinkFrameError::TooLong));
     }
 
     proptest! {
@@ -329,7 +354,7 @@ mod tests {
         #[test]
         fn any_bytes_are_taken_without_panic(bytes: Vec<u8>, keyed: bool) {
             let mut opener = Opener::new(if keyed { key(b"secret") } else { None });
-            let _ = opener.open(&bytes);
+            let _ = opener.open(&bytes, &mut Vec::new());
         }
     }
 }

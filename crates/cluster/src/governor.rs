@@ -37,7 +37,9 @@ mod link_loss_probes;
 mod log_lines;
 mod names;
 mod rebalancing;
+mod replacing;
 mod report;
+mod steering;
 #[cfg(test)]
 mod tests;
 
@@ -47,6 +49,8 @@ use link_loss_probes::LinkLossProbes;
 use log_lines::{log, log_datagram, send_consensus};
 use names::JoinNames;
 use rebalancing::{Rebalancing, Status};
+pub use report::Departure;
+pub use steering::SteeringRefusal;
 
 /// Interval at which the governor re-evaluates its goals and reports its status to the others.
 const ROUND_PERIOD: Duration = Duration::from_secs(1);
@@ -72,6 +76,9 @@ pub struct GovernorSettings {
     pub ring: RingParameters,
     /// Replicas and quorums.
     pub replication: Replication,
+    /// The copies of a member that has been dead for this long are made again on others, until it
+    /// returns; `None` if it is only replaced when it is forgotten.
+    pub replace_after: Option<Duration>,
     /// This node's weight on the ring.
     pub weight: u32,
     /// Cores of this node.
@@ -210,6 +217,7 @@ impl Governor {
                 self.settings.weight = weight;
                 self.round(now, effects);
             }
+            GovernorEvent::Forget(node) => self.forget(node, now, effects),
             GovernorEvent::Leave => {
                 self.leaving = true;
                 self.round(now, effects);
@@ -252,9 +260,10 @@ impl Governor {
         self.update_gone(now);
         self.request_own_membership(now, effects);
         if self.is_in_roster() {
-            for (key, boot) in self.gone.clone() {
-                let removal = RosterChange::Remove { key, boot };
-                self.agree(ConsensusEvent::RequestChange(removal), now, effects);
+            let removals = self.gone.iter().map(|&(key, boot)| RosterChange::Remove { key, boot });
+            let changes: Vec<_> = removals.chain(self.replacements(now)).collect();
+            for change in changes {
+                self.agree(ConsensusEvent::RequestChange(change), now, effects);
             }
         }
         self.send_status(effects);
@@ -533,13 +542,7 @@ impl Governor {
         let former = self.view.as_ref().map_or(0, |view| view.epoch());
         assert!(roster.epoch > former, "views come in order");
         self.decided_at = now;
-        let members: Vec<&str> = roster.members().iter().map(|member| &*member.id).collect();
-        log(
-            effects,
-            false,
-            roster.epoch,
-            format!("roster {}: {}", roster.epoch, members.join(", ")),
-        );
+        log(effects, false, roster.epoch, roster.to_string());
         match View::new(roster, self.settings.ring) {
             Ok(view) => {
                 let view = Arc::new(view);

@@ -3,21 +3,22 @@
 //!
 //! The dialler states its identity and the requested core, the other side answers with its own
 //! facts, and both prove the key by tags over everything exchanged so far, in which each side's
-//! nonce is fresh. Two session keys are derived from the same bytes, one per direction (see
-//! `frame`), so nothing recorded in one session is valid in another. Without a key the same
-//! messages are exchanged and nothing is proved.
+//! share of an X25519 exchange (RFC 7748) is fresh. Two session keys, one per direction (see `frame`), are
+//! derived from the cluster's key, the same bytes and the result of that exchange. So nothing recorded in one
+//! session is valid in another, and whoever gets the cluster's key later cannot read it. Without a key the same
+//! messages are exchanged and nothing is proved or encrypted.
 //!
 //! ```text
 //! dialler                                    acceptor
-//!   hello:   facts, nonce, tag        ->
-//!                                     <-     welcome: facts, nonce, tag over hello and welcome
+//!   hello:   facts, share, tag        ->
+//!                                     <-     welcome: facts, share, tag over hello and welcome
 //!   proof:   tag over all of it       ->
 //!   frames                            <->    frames
 //!
 //! | magic u32 | kind u8 | length u16 | that many bytes |                  little-endian
 //! facts    version u16 | cluster u64 | parameters u64 | keyed u8 | id, short | boot u64
 //!          | core u16 | core count u16 | hash seed u64 | frame bytes max u32
-//!          | client address | shard port base u16 | to u64 | to core u16 | pass u64
+//!          | client address | shard port base u16 | Redis cluster port u16 | to u64 | to core u16 | pass u64
 //! ```
 //!
 //! Without a key no side proves its identity. But gossip gives each member a cookie, at the address
@@ -27,15 +28,19 @@
 //!
 //! The hello's own tag proves no more than a recording could; it ensures that a node with the wrong
 //! key gets a reason instead of a silent close. Every refusal states its reason, so that it appears
-//! in both logs. Refused: TLS (nothing here is secret except the right to participate), and a Noise
-//! handshake (its forward secrecy protects what we do not encrypt).
+//! in both logs. Refused: TLS, which would need an authority where nodes share a secret; and Noise's NNpsk0, which
+//! is the same exchange, but hides the facts by which a refusal finds its reason.
 //!
 //! Two nodes dial each other once: the one with the smaller key dials.
 
 use std::sync::Arc;
 
-use super::frame::{AuthKey, BODY_BYTES_MAX, Opener, Sealer, TAG_BYTES};
+use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
+use zeroize::Zeroizing;
+
+use super::frame::{BODY_BYTES_MAX, Opener, Sealer};
 use super::identity::{Boot, NodeKey};
+use super::keys::{AuthKey, Keyring, TAG_BYTES};
 use super::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use super::membership::{self, Terms};
 use ringlane_types::wire::{Reader, Writer};
@@ -47,7 +52,7 @@ mod tests;
 use facts::{PeerHello, read_facts, write_facts};
 
 /// The version of this handshake, of frames and of all messages in them.
-pub const VERSION: u16 = 5;
+pub const VERSION: u16 = 8;
 
 /// Bytes of a message before its length is known.
 pub const HEAD_BYTES: usize = 7;
@@ -55,8 +60,8 @@ pub const HEAD_BYTES: usize = 7;
 /// Longest message of a handshake in bytes, head included.
 pub const MESSAGE_BYTES_MAX: usize = 512;
 
-/// Bytes unique to each handshake, from an unpredictable source.
-pub type Nonce = [u8; 16];
+/// The secret of one side of one handshake, from an unpredictable source.
+pub type Ephemeral = [u8; 32];
 
 const MAGIC: u32 = u32::from_le_bytes(*b"RLh1");
 
@@ -78,7 +83,7 @@ pub struct Party {
     /// What both must have in common.
     pub terms: Terms,
     /// The cluster's key.
-    pub key: Option<AuthKey>,
+    pub key: Option<Keyring>,
     /// With a static list: the ids that may be met.
     pub listed: Option<Arc<[Box<str>]>>,
 }
@@ -198,10 +203,11 @@ pub enum HandshakeStep {
 }
 
 /// One side of one handshake.
-#[derive(Debug)]
 pub struct Handshake {
     party: Arc<Party>,
-    nonce: Nonce,
+    /// The cluster's key that both sides use.
+    key: Option<AuthKey>,
+    ephemeral: Zeroizing<Ephemeral>,
     state: State,
 }
 
@@ -234,21 +240,28 @@ impl Handshake {
         core: u16,
         peer: Peer,
         pass: u64,
-        nonce: Nonce,
+        ephemeral: Ephemeral,
         out: &mut Vec<u8>,
     ) -> Self {
-        let start = out.len();
+        let (mut handshake, start) = (Self::accept(party, ephemeral), out.len());
         message(out, Kind::Hello, |out| {
-            write_facts(&party, core, peer, pass, &nonce, out);
+            write_facts(&handshake.party, core, peer, pass, &handshake.share(), out);
         });
-        append_tag(&party, "hello", start, &[], out);
+        append_tag(handshake.key.as_ref(), "hello", start, &[], out);
         let hello = out[start..].to_vec();
-        Self { party, nonce, state: State::Dialled { peer, core, hello } }
+        handshake.state = State::Dialled { peer, core, hello };
+        handshake
     }
 
     /// The other side of a handshake that somebody begins.
-    pub fn accept(party: Arc<Party>, nonce: Nonce) -> Self {
-        Self { party, nonce, state: State::Accepted }
+    pub fn accept(party: Arc<Party>, ephemeral: Ephemeral) -> Self {
+        let key = party.key.as_ref().map(|keys| keys.used.clone());
+        Self { party, key, ephemeral: ephemeral.into(), state: State::Accepted }
+    }
+
+    /// What this side shows of its secret. Without a key there is no exchange.
+    fn share(&self) -> [u8; 32] {
+        if self.key.is_some() { x25519(*self.ephemeral, X25519_BASEPOINT_BYTES) } else { [0; 32] }
     }
 
     /// Length of the message that `head` begins, head included. Exactly that many bytes are to be
@@ -319,7 +332,12 @@ impl Handshake {
     fn hello(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<HandshakeStep, HandshakeError> {
         let (other, tag) = self.read(bytes)?;
         self.check_eligible(&other)?;
-        self.verify("hello", &[bytes, tag], HandshakeRefusal::Key)?;
+        if let Err(error) = self.verify("hello", &[bytes, tag], HandshakeRefusal::Key) {
+            // While the cluster changes its key, the dialler may be a round ahead or behind.
+            let other_key = self.party.key.as_ref().and_then(|keys| keys.other.clone());
+            self.key = Some(other_key.ok_or(error)?);
+            self.verify("hello", &[bytes, tag], HandshakeRefusal::Key)?;
+        }
         let me = NodeKey::of(&self.party.id);
         if other.to != me {
             return Err(HandshakeError::Refused(HandshakeRefusal::Node));
@@ -337,9 +355,9 @@ impl Handshake {
         let start = out.len();
         let peer = Peer { node: NodeKey::of(&other.id), core: other.core };
         message(out, Kind::Welcome, |out| {
-            write_facts(&self.party, other.to_core, peer, 0, &self.nonce, out);
+            write_facts(&self.party, other.to_core, peer, 0, &self.share(), out);
         });
-        append_tag(&self.party, "welcome", start, bytes, out);
+        append_tag(self.key.as_ref(), "welcome", start, bytes, out);
         let said = [bytes, &out[start..]].concat();
         let caller = Caller { node: peer.node, boot: other.boot, pass: other.pass };
         assert!(caller.node < me, "of two nodes the smaller dials");
@@ -357,7 +375,7 @@ impl Handshake {
     ) -> Result<HandshakeStep, HandshakeError> {
         let (other, tag) = self.read(bytes)?;
         self.check_eligible(&other)?;
-        // A recorded welcome was for another nonce of ours, and fails here.
+        // A recorded welcome was for another share of ours, and fails here.
         self.verify("welcome", &[&hello, bytes, tag], HandshakeRefusal::Key)?;
         let me = Peer { node: NodeKey::of(&self.party.id), core };
         let found = Peer { node: NodeKey::of(&other.id), core: other.core };
@@ -367,7 +385,7 @@ impl Handshake {
         let said = [&hello, bytes].concat();
         let start = out.len();
         message(out, Kind::Proof, |_| {});
-        append_tag(&self.party, "proof", start, &said, out);
+        append_tag(self.key.as_ref(), "proof", start, &said, out);
         Ok(HandshakeStep::Done(self.session(other, core, &said, Direction::Dialler)))
     }
 
@@ -432,7 +450,7 @@ impl Handshake {
         parts: &[&[u8]],
         reason: HandshakeRefusal,
     ) -> Result<(), HandshakeError> {
-        let Some(key) = &self.party.key else { return Ok(()) };
+        let Some(key) = &self.key else { return Ok(()) };
         let [said @ .., message, tag] = parts else { unreachable!("a message and its tag") };
         let mut signed = said.to_vec();
         signed.push(&message[..message.len() - tag.len()]);
@@ -450,7 +468,9 @@ impl Handshake {
         said: &[u8],
         direction: Direction,
     ) -> Box<LinkSession> {
-        let key = |name: &[u8]| Some(self.party.key.as_ref()?.child(&[b"link", name, said]));
+        let exchanged = || Zeroizing::new(x25519(*self.ephemeral, other.share));
+        let secret = self.key.as_ref().map(|key| key.child(&[b"link", said, &*exchanged()]));
+        let key = |direction: &[u8]| Some(secret.as_ref()?.child(&[direction]));
         let (forth, back) = (key(b"from the dialler"), key(b"to the dialler"));
         let (ours, theirs) = match direction {
             Direction::Dialler => (forth, back),
@@ -499,8 +519,8 @@ fn set_length(start: usize, out: &mut [u8]) {
 
 /// Appends the tag of `said` and the message at `start`, if there is a key. The message's length
 /// counts it, and is covered by it.
-fn append_tag(party: &Party, purpose: &str, start: usize, said: &[u8], out: &mut Vec<u8>) {
-    let Some(key) = &party.key else { return };
+fn append_tag(key: Option<&AuthKey>, purpose: &str, start: usize, said: &[u8], out: &mut Vec<u8>) {
+    let Some(key) = key else { return };
     let end = out.len();
     out.extend_from_slice(&[0; TAG_BYTES]);
     set_length(start, out);

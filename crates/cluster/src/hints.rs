@@ -226,6 +226,12 @@ impl Hints {
         (self.queues.values().map(|queue| queue.hints.len()).sum(), self.bytes)
     }
 
+    /// When the oldest stored hint was made.
+    pub fn oldest(&self) -> Option<Instant> {
+        let first = |queue: &Queue| queue.hints.first_key_value().map(|(_, hint)| hint.made);
+        self.queues.values().filter_map(first).min()
+    }
+
     /// Outcomes since startup.
     pub fn counters(&self) -> HintCounters {
         self.counters

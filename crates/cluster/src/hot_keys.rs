@@ -21,8 +21,11 @@ mod sketch;
 
 use sketch::Sketch;
 
+/// Most bytes of a key that are listed. Clients of Redis' protocol choose keys of 64 KiB, and statistics with
+/// many of those would hold up a core.
+pub const LISTED_KEY_BYTES_MAX: usize = 250;
 /// Number of keys counted at a time.
-pub const COUNTED_MAX: usize = 64;
+pub(crate) const COUNTED_MAX: usize = 64;
 /// One in this many requests for uncounted keys takes a slot, so that very many keys do not
 /// constantly displace each other. A frequently requested key gets its slot soon.
 const NEWCOMER_EVERY: u32 = 7;
@@ -56,7 +59,7 @@ impl Default for HotKeySettings {
 /// A key that is or recently was hot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HotKey {
-    /// The key.
+    /// The key, or its first [`LISTED_KEY_BYTES_MAX`] bytes.
     pub key: KeyBuf,
     /// Requests in this window or the previous one, whichever is more.
     pub requests: u32,
@@ -184,12 +187,15 @@ impl HotKeys {
     }
 
     /// The hot keys, the hottest first.
-    pub fn list(&self) -> Vec<HotKey> {
+    pub fn list(&self, now: Instant) -> Vec<HotKey> {
+        if now >= self.window_ends.after(self.settings.window) {
+            return Vec::new();
+        }
         let mut hot: Vec<HotKey> = self
             .sketch
             .counters()
             .map(|counter| HotKey {
-                key: counter.key.clone(),
+                key: listed(counter.key.get()).into(),
                 requests: counter.requests(),
                 copied: counter.copied,
             })
@@ -198,6 +204,11 @@ impl HotKeys {
         hot.sort_by(|a, b| b.requests.cmp(&a.requests).then_with(|| a.key.cmp(&b.key)));
         hot
     }
+}
+
+/// What is listed of a key.
+pub fn listed(key: Key<'_>) -> Key<'_> {
+    Key { bytes: &key.bytes[..key.len().min(LISTED_KEY_BYTES_MAX)], ..key }
 }
 
 fn cost(key: Key<'_>, answer: &[u8]) -> usize {
@@ -227,6 +238,7 @@ mod tests {
         let mut keys = hot_keys(3);
         assert!(!keys.count(KEY, NOW) && !keys.count(KEY, NOW));
         assert!(keys.count(KEY, NOW));
+        assert!(keys.list(later(119)).len() == 1 && keys.list(later(120)).is_empty(), "unasked");
         assert!(keys.count(KEY, later(61)), "hot in the window before");
         assert!(!keys.count(KEY, later(122)), "not hot in the window before");
     }
@@ -255,7 +267,7 @@ mod tests {
         assert!(keys.copy(other, NOW).is_none());
         keys.keep(other, b"another", NOW);
         keys.forget(KEY);
-        assert!(keys.copy(KEY, NOW).is_none() && keys.list().len() == 2);
+        assert!(keys.copy(KEY, NOW).is_none() && keys.list(NOW).len() == 2);
         assert_eq!(keys.copy(other, NOW), Some(&b"another"[..]));
     }
 
@@ -284,11 +296,19 @@ mod tests {
     }
 
     #[test]
+    fn a_long_key_is_listed_by_its_beginning() {
+        let mut keys = hot_keys(1);
+        let long = [b'k'; 60_000];
+        keys.count(Key::from(&long), NOW);
+        assert_eq!(keys.list(NOW)[0].key.bytes, long[..LISTED_KEY_BYTES_MAX]);
+    }
+
+    #[test]
     fn no_key_is_hot_because_of_others() {
         let mut keys = hot_keys(100);
         let hot =
             (0..100_000u32).any(|round| keys.count((&(round % 5000).to_le_bytes()).into(), NOW));
-        assert!(!hot && keys.list().is_empty());
+        assert!(!hot && keys.list(NOW).is_empty());
     }
 
     #[test]
@@ -301,6 +321,6 @@ mod tests {
             }
         }
         assert!(keys.sketch.counters().count() <= COUNTED_MAX);
-        assert_eq!(keys.list()[0].key.bytes, b"hot");
+        assert_eq!(keys.list(NOW)[0].key.bytes, b"hot");
     }
 }

@@ -31,7 +31,7 @@ pub struct Boot(pub u64);
 
 /// Longest identity in a message, in bytes: the id behind its length, boot, renewal, two addresses
 /// of IPv6.
-pub const IDENTITY_BYTES_MAX: usize = 1 + ringlane_ring::NODE_ID_BYTES_MAX + 8 + 4 + 2 * 19;
+pub(crate) const IDENTITY_BYTES_MAX: usize = 1 + ringlane_ring::NODE_ID_BYTES_MAX + 8 + 4 + 2 * 19;
 
 const _: () = {
     // Two identities, a nonce and a head fit into the 1,232 bytes that every IPv6 path carries.

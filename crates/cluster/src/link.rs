@@ -51,6 +51,8 @@ pub struct ClientEndpoint {
     pub port: u16,
     /// The port that reaches core 0; core i has this plus i.
     pub shard_ports: Option<u16>,
+    /// The port that shows Redis' cluster mode.
+    pub redis_cluster_port: Option<u16>,
 }
 
 /// Where a request for a peer is written, if it can be.

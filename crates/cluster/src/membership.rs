@@ -39,8 +39,8 @@ use foca::{Foca, NoCustomBroadcast, OwnedNotification};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::frame::TAG_BYTES;
 use super::identity::{Boot, IDENTITY_BYTES_MAX, Identity, IdentityCodec, NodeKey};
+use super::keys::{Keyring, TAG_BYTES};
 use ringlane_types::time::Instant;
 
 mod contacts;
@@ -281,6 +281,11 @@ impl Membership {
     /// it gave none.
     pub fn pass_to(&self, address: SocketAddr) -> u64 {
         self.datagrams.contacts.cookie_of(address).unwrap_or(0)
+    }
+
+    /// Changes the keys of a cluster that has one.
+    pub(crate) fn set_keys(&mut self, keys: &Keyring) {
+        self.datagrams.envelope.set_keys(keys);
     }
 
     /// Whether a peer that claims to be this boot of `node` and shows `pass` may be linked with: it

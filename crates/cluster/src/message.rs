@@ -288,7 +288,7 @@ impl<'b> Message<'b> {
     /// The operation whose record the receiver will access, if `bytes` is an answer to
     /// [`Message::Read`] or [`Message::Fetch`].
     #[inline]
-    pub fn answered_read(bytes: &[u8]) -> Option<OperationId> {
+    pub(crate) fn answered_read(bytes: &[u8]) -> Option<OperationId> {
         let mut reader = Reader::new(bytes);
         let tag = reader.u8().ok()?;
         (tag == tag::READ_REPLY).then_some(OperationId(reader.u64().ok()?))
@@ -372,7 +372,7 @@ fn behind_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Appends a record, which extends to the end of its message.
-pub fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
+pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
     out.put_u64(record.version.0);
     let Content::Live(live) = &record.content else {
         return out.put_u8(0);
@@ -397,7 +397,7 @@ pub fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
 }
 
 /// Decodes the whole rest as a record.
-pub fn read_record<'b>(reader: &mut Reader<'b>) -> Result<Record<'b>, CodecError> {
+pub(crate) fn read_record<'b>(reader: &mut Reader<'b>) -> Result<Record<'b>, CodecError> {
     let (version, bits) = (Version(reader.u64()?), reader.u8()?);
     let has = |bit| bits & bit != 0;
     if bits & !bit::KNOWN != 0 || (bits != 0 && !has(bit::LIVE)) {

@@ -5,12 +5,16 @@
 //! nodes to ask and which to store hints for; it never counts towards a quorum.
 
 use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
 
 use super::breaker::{Breaker, BreakerSettings, BreakerState};
+use super::hedge_delay::HedgeDelay;
 use super::identity::{Boot, NodeKey};
 use super::link::Peer as PeerCore;
 use ringlane_types::time::Instant;
 
+/// A silent core is asked first again after this, in case it owes nothing any more.
+const STALLED_MAX: Duration = Duration::from_secs(5);
 /// Maximum breaker changes stored until they are read; older ones are only counted.
 const CHANGES_MAX: usize = 64;
 
@@ -38,6 +42,8 @@ pub struct Peers {
     settings: BreakerSettings,
     peers: HashMap<NodeKey, Peer, ahash::RandomState>,
     signs: HashMap<PeerCore, Signs, ahash::RandomState>,
+    /// No core counts as stalled after this.
+    stalled_until: Instant,
     changes: VecDeque<BreakerChange>,
     counters: BreakerCounters,
 }
@@ -49,6 +55,8 @@ struct Signs {
     heard: Instant,
     /// A part of a long message, in either direction.
     moved: Instant,
+    /// When it was late and had been silent since it was asked.
+    stalled: Instant,
 }
 
 #[derive(Debug)]
@@ -59,6 +67,7 @@ struct Peer {
     since: Instant,
     connected: bool,
     breaker: Breaker,
+    hedge_delay: HedgeDelay,
 }
 
 impl Peers {
@@ -68,6 +77,7 @@ impl Peers {
             settings,
             peers: HashMap::with_hasher(hasher.clone()),
             signs: HashMap::with_hasher(hasher),
+            stalled_until: Instant::default(),
             changes: VecDeque::new(),
             counters: BreakerCounters::default(),
         }
@@ -91,8 +101,44 @@ impl Peers {
     }
 
     /// Whether something long was in transit after `since`.
-    pub fn is_moving(&self, peer: PeerCore, since: Instant) -> bool {
+    pub(crate) fn is_moving(&self, peer: PeerCore, since: Instant) -> bool {
         self.signs.get(&peer).is_some_and(|signs| signs.moved > since)
+    }
+
+    /// How long an answer of `node` may take before another node is asked, too.
+    pub(crate) fn hedge_after(&mut self, node: NodeKey) -> Duration {
+        let Some(peer) = self.peers.get_mut(&node) else { return Duration::ZERO };
+        peer.hedge_delay.in_window(peer.breaker.window().0)
+    }
+
+    /// An answer of `peer`, which was asked at `since`, is late.
+    pub(crate) fn note_late(&mut self, peer: PeerCore, since: Instant, now: Instant) {
+        if let Some(node) = self.peers.get_mut(&peer.node) {
+            node.hedge_delay.note_late(node.breaker.window().1);
+        }
+        if self.is_silent(peer, since) && !self.is_stalled(peer, now) {
+            self.signs.entry(peer).or_default().stalled = now;
+            self.stalled_until = now.after(STALLED_MAX);
+        }
+    }
+
+    /// Whether there may be a core for which [`Peers::is_stalled`] holds.
+    #[inline]
+    pub(crate) fn has_stalled(&self, now: Instant) -> bool {
+        now < self.stalled_until
+    }
+
+    /// Whether `peer` owes answers, and nothing has come from it since it was late.
+    pub(crate) fn is_stalled(&self, peer: PeerCore, now: Instant) -> bool {
+        self.is_stalled_for(peer, Duration::ZERO, now)
+    }
+
+    /// Whether that has been so for at least `time`.
+    pub(crate) fn is_stalled_for(&self, peer: PeerCore, time: Duration, now: Instant) -> bool {
+        self.signs.get(&peer).is_some_and(|signs| {
+            let since = now.since(signs.stalled);
+            signs.stalled > signs.heard && (time..STALLED_MAX).contains(&since)
+        })
     }
 
     /// The next unread breaker change, oldest first.
@@ -140,14 +186,14 @@ impl Peers {
     }
 
     /// A request admitted by [`Peers::admits`] was not sent after all, for lack of room.
-    pub fn not_sent(&mut self, node: NodeKey, now: Instant) {
+    pub(crate) fn not_sent(&mut self, node: NodeKey, now: Instant) {
         let peer = self.peers.get_mut(&node);
         peer.expect("only a known node admits requests").breaker.not_sent(now);
     }
 
     /// Whether a request to `node` could be sent now: like [`Peers::admits`], without the
     /// obligation to send one.
-    pub fn may_be_asked(&self, node: NodeKey, now: Instant) -> bool {
+    pub(crate) fn may_be_asked(&self, node: NodeKey, now: Instant) -> bool {
         let open = |peer: &Peer| peer.breaker.state(now) == BreakerState::Open;
         self.peers.get(&node).is_some_and(|peer| peer.alive && peer.connected && !open(peer))
     }
@@ -166,13 +212,13 @@ impl Peers {
     }
 
     /// Whether gossip considers this boot of `node` alive.
-    pub fn is_alive(&self, node: NodeKey, boot: Boot) -> bool {
+    pub(crate) fn is_alive(&self, node: NodeKey, boot: Boot) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.alive && peer.boot == boot)
     }
 
     /// Since when gossip considers this boot of `node` dead; `None` while it is alive. An unknown
     /// boot, or one followed by a later one, has always been dead.
-    pub fn dead_since(&self, node: NodeKey, boot: Boot) -> Option<Instant> {
+    pub(crate) fn dead_since(&self, node: NodeKey, boot: Boot) -> Option<Instant> {
         match self.peers.get(&node).filter(|peer| peer.boot == boot) {
             Some(peer) if peer.alive => None,
             Some(peer) => Some(peer.since),
@@ -212,6 +258,7 @@ impl Peers {
             since: now,
             connected: true,
             breaker: Breaker::new(settings, now),
+            hedge_delay: HedgeDelay::default(),
         })
     }
 }

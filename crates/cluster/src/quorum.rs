@@ -54,24 +54,24 @@ impl Replication {
     /// replica: the cluster then gives the guarantee of `docs/cluster.md` and refuses an operation
     /// rather than break it. Otherwise availability comes first: other nodes stand in for dead
     /// ones.
-    pub const fn is_strict(self) -> bool {
+    pub(crate) const fn is_strict(self) -> bool {
         self.replicas > 1 && self.write_quorum + self.read_quorum > self.replicas
     }
 
     /// Whether the replicas that answered a read, `read` of them, may be none of those that have
     /// acknowledged a write.
-    pub const fn may_miss_writes(self, read: u8) -> bool {
+    pub(crate) const fn may_miss_writes(self, read: u8) -> bool {
         read + self.write_quorum <= self.replicas
     }
 
     /// Every two write quorums share a replica, so that a write meets every acknowledged one.
-    pub const fn writes_meet(self) -> bool {
+    pub(crate) const fn writes_meet(self) -> bool {
         2 * self.write_quorum > self.replicas
     }
 
     /// Of `present` replicas of an old set, how many must have left it before a new set may
     /// acknowledge writes: enough that the remaining ones form no read quorum.
-    pub const fn fences_needed(self, present: usize) -> usize {
+    pub(crate) const fn fences_needed(self, present: usize) -> usize {
         let fences = (present + 1).saturating_sub(self.read_quorum as usize);
         assert!(present - fences < self.read_quorum as usize, "the others are no read quorum");
         fences
@@ -81,7 +81,7 @@ impl Replication {
     /// counts for reads: enough to meet every acknowledged write, and every operation under the old
     /// set. If the old set is too small, writes may be older than it, and a holder of them may be
     /// gone.
-    pub const fn copies_needed(self, present: usize) -> usize {
+    pub(crate) const fn copies_needed(self, present: usize) -> usize {
         let copies = (self.replicas + 1 - self.write_quorum) as usize;
         let copies = if copies < present { copies } else { present };
         let fences = self.fences_needed(present);
@@ -94,13 +94,20 @@ impl Replication {
         needed
     }
 
+    /// Whether the copies of a dead node can be made again from those of the others while it may
+    /// still return. Where it could answer a quorum of its own, only its end makes that safe.
+    pub(crate) const fn replaces_dead(self) -> bool {
+        let others = (self.replicas - 1) as usize;
+        self.replicas > 1 && (!self.is_strict() || self.copies_needed(others + 1) <= others)
+    }
+
     /// Acknowledgements that a write with this consistency needs.
-    pub const fn writes_for(self, consistency: Consistency) -> u8 {
+    pub(crate) const fn writes_for(self, consistency: Consistency) -> u8 {
         self.needed(consistency, self.write_quorum)
     }
 
     /// Answers that a read with this consistency needs.
-    pub const fn reads_for(self, consistency: Consistency) -> u8 {
+    pub(crate) const fn reads_for(self, consistency: Consistency) -> u8 {
         self.needed(consistency, self.read_quorum)
     }
 

@@ -219,7 +219,7 @@ impl Default for RetentionTimes {
 impl RetentionTimes {
     /// Whether a tombstone outlives every hint it must beat: one written just before the deletion
     /// by a clock ahead, and replayed at the last moment by a clock behind.
-    pub fn tombstones_outlive_hints(&self) -> bool {
+    pub(crate) fn tombstones_outlive_hints(&self) -> bool {
         self.tombstone >= self.hint + self.operation + 2 * self.drift
     }
 

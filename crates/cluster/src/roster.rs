@@ -8,6 +8,7 @@
 //! roster is not in the chain belongs to another history.
 
 use core::net::SocketAddr;
+use std::fmt;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -36,7 +37,7 @@ pub struct RosterMember {
     pub key: NodeKey,
     /// Its boot, one start of its process. Another boot is another replica.
     pub boot: Boot,
-    /// Its weight on the ring.
+    /// Its weight on the ring; 0 while it is replaced.
     pub weight: u32,
     /// Its slot, unique in this roster: the tie-break of its versions.
     pub slot: u16,
@@ -46,11 +47,26 @@ pub struct RosterMember {
     pub link: SocketAddr,
 }
 
+impl RosterMember {
+    /// Whether others hold its keys until it returns.
+    pub fn is_replaced(&self) -> bool {
+        self.weight == 0
+    }
+}
+
 /// A requested change of the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RosterChange {
     /// Add this node with this boot, weight and address; the slot is ignored.
     Add(RosterMember),
+    /// Let others hold the keys of this node, if it still has this boot. It stays a member, with its
+    /// vote, and takes its keys back by requesting to be added with its weight.
+    Replace {
+        /// The node.
+        key: NodeKey,
+        /// Which start of its process.
+        boot: Boot,
+    },
     /// Remove this node, if it still has this boot.
     Remove {
         /// The node.
@@ -103,12 +119,12 @@ impl Roster {
     }
 
     /// Whether this could have been decided on the roster `parent`.
-    pub fn continues(&self, parent: &Self) -> bool {
+    pub(crate) fn continues(&self, parent: &Self) -> bool {
         self.parent == parent.digest && parent.epoch.checked_add(1) == Some(self.epoch)
     }
 
     /// Whether `change` is settled: in effect, overtaken by a later boot, or impossible.
-    pub fn satisfies(&self, change: &RosterChange) -> bool {
+    pub(crate) fn satisfies(&self, change: &RosterChange) -> bool {
         match change {
             RosterChange::Add(wanted) => match self.member(wanted.key) {
                 Some(member) if member.id != wanted.id => true,
@@ -118,8 +134,22 @@ impl Roster {
                 }
                 None => self.members.len() >= NODES_MAX,
             },
-            RosterChange::Remove { key, boot } => !self.has(*key, *boot) || self.members.len() == 1,
+            RosterChange::Replace { key, boot } => {
+                !self.has(*key, *boot) || !self.others_hold_keys(*key) || self.is_replaced(*key)
+            }
+            RosterChange::Remove { key, boot } => {
+                !self.has(*key, *boot) || !self.others_hold_keys(*key)
+            }
         }
+    }
+
+    /// Whether a member other than `node` is on the ring.
+    fn others_hold_keys(&self, node: NodeKey) -> bool {
+        self.members.iter().any(|member| member.key != node && !member.is_replaced())
+    }
+
+    fn is_replaced(&self, node: NodeKey) -> bool {
+        self.member(node).is_some_and(RosterMember::is_replaced)
     }
 
     /// The next roster, with `changes` applied; `None` if they change nothing.
@@ -140,6 +170,11 @@ impl Roster {
                     let place = next.members.partition_point(|member| member.id < wanted.id);
                     next.members.insert(place, RosterMember { slot, ..wanted.clone() });
                 }
+                RosterChange::Replace { key, .. } => {
+                    let mut members = next.members.iter_mut();
+                    let replaced = members.find(|member| member.key == *key);
+                    replaced.expect("not settled, so a member").weight = 0;
+                }
                 RosterChange::Remove { key, .. } => {
                     next.members.retain(|member| member.key != *key)
                 }
@@ -156,7 +191,8 @@ impl Roster {
         Some(next)
     }
 
-    /// Whether it has members, in the order of their ids, that differ in key and slot.
+    /// Whether it has members, in the order of their ids, that differ in key and slot, and a place
+    /// for every key.
     fn is_well_formed(&self) -> bool {
         let sorted = self.members.windows(2).all(|pair| pair[0].id < pair[1].id);
         let mut slots: Vec<u16> = self.members.iter().map(|member| member.slot).collect();
@@ -165,8 +201,9 @@ impl Roster {
         keys.sort_unstable();
         let distinct = slots.windows(2).all(|pair| pair[0] < pair[1])
             && keys.windows(2).all(|pair| pair[0] < pair[1]);
-        let counted = (1..=NODES_MAX).contains(&self.members.len());
-        counted && sorted && distinct && self.next_slot < TieBreaker::SLOTS
+        let counted = self.members.len() <= NODES_MAX;
+        let places_keys = self.members.iter().any(|member| !member.is_replaced());
+        counted && places_keys && sorted && distinct && self.next_slot < TieBreaker::SLOTS
     }
 
     /// The ring on which the members have their points.
@@ -228,6 +265,18 @@ impl Roster {
     }
 }
 
+impl fmt::Display for Roster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "roster {}: ", self.epoch)?;
+        for (at, member) in self.members.iter().enumerate() {
+            let separator = if at == 0 { "" } else { ", " };
+            let replaced = if member.is_replaced() { " (replaced until it returns)" } else { "" };
+            write!(f, "{separator}{}{replaced}", member.id)?;
+        }
+        Ok(())
+    }
+}
+
 impl RosterMember {
     fn write(&self, out: &mut impl Writer) {
         out.put_short(self.id.as_bytes());
@@ -242,7 +291,7 @@ impl RosterMember {
         let id = reader.text()?;
         let (boot, weight, slot) = (Boot(reader.u64()?), reader.u16()? as u32, reader.u16()?);
         let (gossip, link) = (reader.address()?, reader.address()?);
-        let weight_valid = (1..=ringlane_ring::WEIGHT_MAX).contains(&weight);
+        let weight_valid = weight <= ringlane_ring::WEIGHT_MAX;
         if id.len() > NODE_ID_BYTES_MAX || !weight_valid || slot >= TieBreaker::SLOTS {
             return Err(CodecError::Unknown);
         }
@@ -263,15 +312,27 @@ impl RosterChange {
                 out.put_u64(key.0);
                 out.put_u64(boot.0);
             }
+            RosterChange::Replace { key, boot } => {
+                out.put_u8(3);
+                out.put_u64(key.0);
+                out.put_u64(boot.0);
+            }
         }
     }
 
     /// Reads one from a message.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         match reader.u8()? {
-            1 => Ok(RosterChange::Add(RosterMember::read(reader)?)),
+            1 => match RosterMember::read(reader)? {
+                // Nobody wants to be replaced: others ask for that.
+                member if member.is_replaced() => Err(CodecError::Unknown),
+                member => Ok(RosterChange::Add(member)),
+            },
             2 => {
                 Ok(RosterChange::Remove { key: NodeKey(reader.u64()?), boot: Boot(reader.u64()?) })
+            }
+            3 => {
+                Ok(RosterChange::Replace { key: NodeKey(reader.u64()?), boot: Boot(reader.u64()?) })
             }
             _ => Err(CodecError::Unknown),
         }
@@ -343,6 +404,25 @@ pub(super) mod tests {
     fn the_last_member_cannot_be_removed() {
         let roster = Roster::initial(member("a", 1), 0);
         assert_eq!(roster.with(&[removal("a", 1)]), None);
+    }
+
+    #[test]
+    fn a_replaced_member_keeps_its_seat_and_takes_its_keys_back() {
+        let replacement = |id: &str| RosterChange::Replace { key: NodeKey::of(id), boot: Boot(1) };
+        let whole = Roster::initial(member("a", 1), 0)
+            .with(&[RosterChange::Add(member("b", 1)), RosterChange::Add(member("c", 1))])
+            .unwrap();
+        let without = whole.with(&[replacement("b")]).unwrap();
+        assert_eq!(ids(&without), ["a", "b", "c"]);
+        let ring = without.ring(RingParameters::default()).unwrap();
+        assert_eq!((ring.shares()[1], ring.point_count()), (0, 300));
+        assert_eq!(without.with(&[replacement("b")]), None);
+        // Somebody has to hold the keys.
+        let alone = without.with(&[replacement("a"), replacement("c")]).unwrap();
+        assert_eq!(alone.member(NodeKey::of("c")).unwrap().weight, 1);
+        assert_eq!(alone.with(&[removal("c", 1)]), None);
+        let back = without.with(&[RosterChange::Add(member("b", 1))]).unwrap();
+        assert_eq!(back.members(), whole.members());
     }
 
     #[test]

@@ -325,8 +325,13 @@ impl RosterConsensus {
             ConsensusMessage::Chain(rosters) => self.adopt_chain(from, &rosters, now, effects),
             ConsensusMessage::RequestChain { digest } => self.send_chain(from, digest, effects),
             ConsensusMessage::RequestChange(change) => {
-                let theirs = matches!(&change, RosterChange::Add(member) if member.key == from);
-                if theirs && self.roster().is_some_and(|roster| roster.satisfies(&change)) {
+                if let RosterChange::Add(member) = &change
+                    && member.key == from
+                    && self.roster().is_some_and(|roster| {
+                        // If it has been replaced since it was added, it may not know either.
+                        roster.satisfies(&change) || roster.has(from, member.boot)
+                    })
+                {
                     self.send_chain(from, 0, effects);
                 }
                 self.request(change, now);

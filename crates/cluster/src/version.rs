@@ -28,7 +28,7 @@ const LOGICAL_MAX: u64 = (1 << (64 - TIE_BREAKER_BITS)) - 1;
 /// How far the clocks of two nodes may differ. What another node says is taken only up to this far
 /// ahead of the own clock: versions of records, reads and flushes, and the starts of processes.
 /// Otherwise one wrong clock, or one lie, would hold for all nodes until that time has come.
-pub const CLOCKS_DIFFER_MAX: Duration = Duration::from_secs(30);
+pub(crate) const CLOCKS_DIFFER_MAX: Duration = Duration::from_secs(30);
 
 const _: () = {
     assert!(TIE_BREAKER_BITS + COUNTER_BITS + 44 == 64, "a version is full");
@@ -61,13 +61,13 @@ impl Version {
     }
 
     /// The tie-break of the node that issued it.
-    pub const fn tie_breaker(self) -> TieBreaker {
+    pub(crate) const fn tie_breaker(self) -> TieBreaker {
         TieBreaker(self.0 as u16 & ((1 << TIE_BREAKER_BITS) - 1))
     }
 
     /// Whether it is more than `drift_max` ahead of `now`.
     #[inline]
-    pub fn is_beyond(self, drift_max: Duration, now: Instant) -> bool {
+    pub(crate) fn is_beyond(self, drift_max: Duration, now: Instant) -> bool {
         self.instant() > now.after(drift_max)
     }
 
@@ -83,7 +83,7 @@ pub struct TieBreaker(u16);
 
 impl TieBreaker {
     /// The tie-break of the member in `slot`, below [`TieBreaker::SLOTS`].
-    pub const fn of_slot(slot: u16) -> Self {
+    pub(crate) const fn of_slot(slot: u16) -> Self {
         assert!(slot < Self::SLOTS);
         Self(slot)
     }
@@ -157,13 +157,8 @@ impl VersionClock {
         self.refused
     }
 
-    /// The node's tie-break.
-    pub fn tie_breaker(&self) -> TieBreaker {
-        self.tie
-    }
-
     /// Issues versions as the member in another slot from now on.
-    pub fn set_tie_breaker(&mut self, tie: TieBreaker) {
+    pub(crate) fn set_tie_breaker(&mut self, tie: TieBreaker) {
         self.tie = tie;
     }
 }

@@ -118,7 +118,7 @@ impl RangeTransfer {
     }
 
     /// The previous holders of `point`.
-    pub fn holders(&self, point: Point, replication: Replication) -> Holders {
+    pub(crate) fn holders(&self, point: Point, replication: Replication) -> Holders {
         assert!(self.sources.len() == self.before.roster().members().len(), "one for each member");
         let nodes = self.before.ring().replicas(point);
         let count = |state| {
@@ -183,7 +183,7 @@ impl Placement {
     /// The oldest transfer after `epoch` that `point` waits for; `None` if this node is a full
     /// replica of it, or not a replica.
     #[inline]
-    pub fn pending_transfer(
+    pub(crate) fn pending_transfer(
         &self,
         me: NodeKey,
         boot: Boot,

@@ -62,6 +62,17 @@ impl Coordinator {
         let Operation { task, phase } = operation;
         assert!(!matches!(ending, Ending::Answered) || task.answered);
         assert!(!task.answered || !matches!(ending, Ending::Performed | Ending::Busy));
+        let ending = match ending {
+            // Whether a read took place matters to nobody.
+            Ending::Uncertain
+                if !task.asked.kind.may_change()
+                    && matches!(task.asked.origin, Origin::Client(_)) =>
+            {
+                let needed = self.needed(task.asked.kind, task.asked.consistency);
+                Ending::Short { needed, reached: 0 }
+            }
+            ending => ending,
+        };
         if let (Phase::Writing(write), Ending::Short { .. } | Ending::Uncertain) = (phase, ending) {
             self.end_attempt(task, write);
         }
@@ -191,7 +202,7 @@ impl Coordinator {
 
     pub(super) fn leave_queue(&mut self, asker: ClientRef, key: Key<'_>) {
         if !self.key_queues.is_empty() {
-            self.key_queues.leave(QueueKey::of(asker, self.hash(key)));
+            self.key_queues.leave(QueueKey::of(asker, self.hash(key)), asker.sequence);
         }
     }
 }

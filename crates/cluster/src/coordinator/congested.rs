@@ -18,6 +18,7 @@ use super::operation::{self, Asked, Kind, Operation, Origin, Step, Task};
 use super::phase::{Congested, Phase};
 use super::replicas::{Replica, Replicas, State};
 use super::{Coordinator, Effects, Turn};
+use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::key::Key;
 use ringlane_types::request::{Allowance, Consistency, Operation as Command, Request};
 use ringlane_types::time::Instant;
@@ -104,7 +105,7 @@ impl Coordinator {
         }
         match operation.phase {
             Phase::Fetching(_) => self.fetch(operation, turn),
-            Phase::Reading(_) => self.read(operation, true, turn),
+            Phase::Reading(_) => self.read(operation, REPLICAS_MAX, turn),
             Phase::Writing(_) => self.write(operation, turn),
             _ => unreachable!("no other phase has replicas"),
         }

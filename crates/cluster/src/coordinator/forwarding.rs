@@ -11,6 +11,16 @@ use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Response};
 use ringlane_types::time::Instant;
 
+/// Where a request was sent.
+pub(super) enum Recipient {
+    /// To this core.
+    Sent(Peer),
+    /// Nowhere yet: there is no room on the link with this core.
+    Congested(Peer),
+    /// Nobody can take it.
+    Nobody,
+}
+
 impl Coordinator {
     /// Passes the request to the first of `members` that takes it.
     pub(super) fn forward<S: ReplicaStore, O: Effects>(
@@ -19,7 +29,7 @@ impl Coordinator {
         members: &Members,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase } = operation;
+        let task = &mut operation.task;
         let Origin::Client(asker) = task.asked.origin else {
             // One hop only: the sender's view and ours differ, and it must decide again.
             return Step::End(Ending::NotBegun);
@@ -29,40 +39,66 @@ impl Coordinator {
         if hot && self.answer_by_copy(asker, task, turn) {
             return Step::End(Ending::Answered);
         }
-        for (node, boot) in members {
-            if *node == self.topology.me || !self.topology.is_present(*node, *boot) {
-                continue;
+        match self.send_forward(task, members, None, turn) {
+            Recipient::Sent(to) => {
+                self.counters.forwarded += 1;
+                operation.phase = Phase::Forwarded(Forwarded::to(to, hot, turn.now));
+                Step::Wait
             }
-            if !self.topology.peers.admits(*node, turn.now) {
-                continue;
-            }
-            let Some(to) = self.topology.peer(*node, task.key.get()) else { continue };
-            let out = match turn.effects.forward_buffer(to, task.request.len()) {
-                PeerBuffer::Open(out) => out,
-                PeerBuffer::Full => {
-                    self.topology.peers.not_sent(*node, turn.now);
-                    return self.congest(operation, to);
-                }
-                PeerBuffer::Unlinked => {
-                    self.topology.peers.failed(*node, turn.now);
+            Recipient::Congested(to) => self.congest(operation, to),
+            Recipient::Nobody => Step::End(Ending::Short { needed: 1, reached: 0 }),
+        }
+    }
+
+    /// Sends the request to the first of `members` that takes it, stalled ones last. If `first` has it
+    /// already, to another one that is not stalled.
+    #[inline]
+    pub(super) fn send_forward<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &Task,
+        members: &Members,
+        first: Option<Peer>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Recipient {
+        for stalled in [false, true] {
+            for &(node, boot) in members {
+                if node == self.topology.me
+                    || first.is_some_and(|first| first.node == node)
+                    || !self.topology.is_present(node, boot)
+                    || self.topology.is_stalled(node, task.key.get(), turn.now) != stalled
+                    || !self.topology.peers.admits(node, turn.now)
+                {
                     continue;
                 }
-            };
-            let message = Message::Forward(Forward {
-                operation: task.id,
-                stamp: self.topology.stamp(),
-                consistency: task.asked.consistency,
-                point: task.asked.point,
-                after: task.version,
-                request: &task.request,
-            });
-            message.write(out);
-            assert!(to.node != self.topology.me, "one hop leads to another node");
-            self.counters.forwarded += 1;
-            *phase = Phase::Forwarded(Forwarded { to, sent_at: turn.now, hot });
-            return Step::Wait;
+                let Some(to) = self.topology.peer(node, task.key.get()) else { continue };
+                let out = match turn.effects.forward_buffer(to, task.request.len()) {
+                    PeerBuffer::Open(out) => out,
+                    PeerBuffer::Full => {
+                        self.topology.peers.not_sent(node, turn.now);
+                        return Recipient::Congested(to);
+                    }
+                    PeerBuffer::Unlinked => {
+                        self.topology.peers.failed(node, turn.now);
+                        continue;
+                    }
+                };
+                let message = Message::Forward(Forward {
+                    operation: task.id,
+                    stamp: self.topology.stamp(),
+                    consistency: task.asked.consistency,
+                    point: task.asked.point,
+                    after: task.version,
+                    request: &task.request,
+                });
+                message.write(out);
+                assert!(to.node != self.topology.me, "one hop leads to another node");
+                return Recipient::Sent(to);
+            }
+            if first.is_some() {
+                break;
+            }
         }
-        Step::End(Ending::Short { needed: 1, reached: 0 })
+        Recipient::Nobody
     }
 
     /// Counts a request for a key of other nodes; drops the copy of one that is changed. Returns
@@ -118,16 +154,28 @@ impl Coordinator {
             && !self.settings.replication.is_strict()
     }
 
-    /// Checks a forwarded request, whose node may be gone.
-    pub(super) fn check_forwarded(&mut self, task: &Task, to: Peer, now: Instant) -> Step {
-        if self.topology.peers.is_present(to.node) {
-            return Step::Wait;
+    /// Checks a forwarded request, whose node may be gone, or late.
+    pub(super) fn check_forwarded<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let Operation { task, phase: Phase::Forwarded(forwarded) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        for asked in [Some(forwarded.to), forwarded.hedge].into_iter().flatten() {
+            if self.topology.peers.is_present(asked.node) {
+                continue;
+            }
+            self.topology.peers.failed(asked.node, turn.now);
+            if !forwarded.do_without(asked.node) {
+                return match task.asked.kind.may_change() {
+                    true => Step::End(Ending::Uncertain),
+                    false => Step::Route,
+                };
+            }
         }
-        self.topology.peers.failed(to.node, now);
-        match task.asked.kind.may_change() {
-            true => Step::End(Ending::Uncertain),
-            false => Step::Route,
-        }
+        if self.may_be_hedged(&operation.task) { self.hedge(operation, turn) } else { Step::Wait }
     }
 
     /// The node that a request was forwarded to has answered.
@@ -144,8 +192,8 @@ impl Coordinator {
         self.topology.peers.succeeded(from.node, turn.now);
         self.with(id, turn, |this, operation, turn| {
             let Operation { task, phase } = operation;
-            let Phase::Forwarded(forwarded) = *phase else { return Step::Wait };
-            if forwarded.to.node != from.node {
+            let Phase::Forwarded(forwarded) = phase else { return Step::Wait };
+            if !forwarded.is_asked(from.node) {
                 return Step::Wait;
             }
             let Origin::Client(asker) = task.asked.origin else {
@@ -156,36 +204,61 @@ impl Coordinator {
                 // A read concurrent with the write may have left a copy of the former value.
                 this.hot_keys.forget(task.key.get());
             }
-            match outcome {
-                ForwardOutcome::Answered => match codec::decode_response(bytes) {
-                    Ok(Response::OverAllowance { value_bytes, .. })
-                        if value_bytes > task.allowance().0 =>
-                    {
-                        task.set_answered();
-                        this.put_off(asker, task, value_bytes, turn);
-                        Step::End(Ending::Answered)
-                    }
-                    // No correct peer reports a value within the allowance as over it.
-                    Ok(Response::OverAllowance { .. }) | Err(_) => {
-                        this.counters.malformed += 1;
-                        Step::End(Ending::Uncertain)
-                    }
-                    Ok(_) => {
-                        task.set_answered();
-                        this.pass_on(asker, task.key.get(), bytes, turn);
-                        this.keep_copy(task, forwarded.hot, bytes, turn.now);
-                        Step::End(Ending::Answered)
-                    }
-                },
-                ForwardOutcome::QuorumNotReached { needed, reached } => {
-                    Step::End(Ending::Short { needed, reached })
+            if outcome != ForwardOutcome::Answered {
+                return this.forward_refused(from, operation, outcome, turn);
+            }
+            match codec::decode_response(bytes) {
+                Ok(Response::OverAllowance { value_bytes, .. })
+                    if value_bytes > task.allowance().0 =>
+                {
+                    task.set_answered();
+                    this.put_off(asker, task, value_bytes, turn);
+                    Step::End(Ending::Answered)
                 }
-                ForwardOutcome::Unknown => Step::End(Ending::Uncertain),
-                ForwardOutcome::NotBegun => {
-                    *phase = Phase::Waiting;
-                    Step::Wait
+                // No correct peer reports a value within the allowance as over it.
+                Ok(Response::OverAllowance { .. }) | Err(_) => {
+                    this.counters.malformed += 1;
+                    Step::End(Ending::Uncertain)
+                }
+                Ok(_) => {
+                    task.set_answered();
+                    this.pass_on(asker, task.key.get(), bytes, turn);
+                    this.keep_copy(task, forwarded.hot, bytes, turn.now);
+                    Step::End(Ending::Answered)
                 }
             }
         });
+    }
+
+    /// A node that a request was forwarded to has not performed it, or cannot tell. Another one may.
+    fn forward_refused<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        operation: &mut Operation,
+        outcome: ForwardOutcome,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let is_short = matches!(outcome, ForwardOutcome::QuorumNotReached { .. });
+        if is_short && self.may_be_hedged(&operation.task) {
+            // A node that has just returned may have no links yet.
+            self.forward_also(operation, from, turn);
+        }
+        let Operation { task, phase: Phase::Forwarded(forwarded) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        if forwarded.do_without(from.node) {
+            return Step::Wait;
+        }
+        match outcome {
+            ForwardOutcome::Answered => unreachable!("it was performed"),
+            ForwardOutcome::QuorumNotReached { needed, reached } => {
+                Step::End(Ending::Short { needed, reached })
+            }
+            ForwardOutcome::Unknown if task.asked.kind.may_change() => Step::End(Ending::Uncertain),
+            ForwardOutcome::Unknown | ForwardOutcome::NotBegun => {
+                operation.phase = Phase::Waiting;
+                Step::Wait
+            }
+        }
     }
 }

@@ -4,6 +4,9 @@
 //! a `delete` without a reply must miss. Operations take different amounts of time, so a request
 //! starts only when its connection's previous one for the same key has been answered. Requests for
 //! other keys and of other connections do not wait.
+//!
+//! Where each key has one copy, the link to it keeps the order of short requests. Only a long one, which they
+//! would overtake, begins a queue there.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -28,11 +31,17 @@ impl QueueKey {
     }
 }
 
+/// Requests by their sequence on the connection.
+#[derive(Debug)]
+struct Queue {
+    started: u32,
+    waiting: VecDeque<(u32, OperationId)>,
+}
+
 /// All queues with a started operation. At most as many as there are operations.
 #[derive(Debug)]
 pub(super) struct KeyQueues {
-    /// Operations behind the one that was started.
-    queues: HashMap<QueueKey, VecDeque<OperationId>, ahash::RandomState>,
+    queues: HashMap<QueueKey, Queue, ahash::RandomState>,
     /// Operations whose turn has come.
     ready: VecDeque<OperationId>,
 }
@@ -51,31 +60,41 @@ impl KeyQueues {
 
     /// Joins the queue of a key. True if it is this operation's turn at once; otherwise
     /// [`KeyQueues::take_ready`] returns it later.
-    pub(super) fn enter(&mut self, key: QueueKey, id: OperationId) -> bool {
+    pub(super) fn enter(&mut self, key: QueueKey, sequence: u32, id: OperationId) -> bool {
         match self.queues.entry(key) {
             Entry::Vacant(empty) => {
-                empty.insert(VecDeque::new());
+                empty.insert(Queue { started: sequence, waiting: VecDeque::new() });
                 true
             }
-            Entry::Occupied(mut waiting) => {
-                debug_assert!(!waiting.get().contains(&id), "a request waits in one place");
-                waiting.get_mut().push_back(id);
+            Entry::Occupied(mut queue) => {
+                let waiting = &mut queue.get_mut().waiting;
+                debug_assert!(waiting.iter().all(|it| it.1 != id), "a request waits in one place");
+                waiting.push_back((sequence, id));
                 false
             }
         }
     }
 
-    /// The operation whose turn it was has been answered.
-    pub(super) fn leave(&mut self, key: QueueKey) {
-        let Entry::Occupied(mut waiting) = self.queues.entry(key) else { return };
-        match waiting.get_mut().pop_front() {
-            Some(id) => {
+    /// Whether a key has a queue.
+    pub(super) fn has(&self, key: QueueKey) -> bool {
+        self.queues.contains_key(&key)
+    }
+
+    /// A request has been answered: the one whose turn it was, or one from before the queue began.
+    pub(super) fn leave(&mut self, key: QueueKey, sequence: u32) {
+        let Entry::Occupied(mut queue) = self.queues.entry(key) else { return };
+        if queue.get().started != sequence {
+            return;
+        }
+        match queue.get_mut().waiting.pop_front() {
+            Some((next, id)) => {
                 debug_assert!(!self.ready.contains(&id), "its turn comes once");
+                queue.get_mut().started = next;
                 self.ready.push_back(id);
             }
             None => {
-                let rest = waiting.remove();
-                assert!(rest.is_empty(), "nobody waits in a queue that is gone");
+                let rest = queue.remove();
+                assert!(rest.waiting.is_empty(), "nobody waits in a queue that is gone");
             }
         }
     }

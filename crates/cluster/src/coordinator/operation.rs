@@ -241,7 +241,7 @@ impl Operation {
     /// Whether it waits for something from `node`.
     pub(super) fn waits_for(&self, node: NodeKey) -> bool {
         match &self.phase {
-            Phase::Forwarded(forwarded) => forwarded.to.node == node,
+            Phase::Forwarded(forwarded) => forwarded.is_asked(node),
             Phase::Congested(congested) => congested.with.node == node,
             Phase::Fetching(fetch) => fetch.holders.has_asked(node),
             Phase::Reading(read) => read.replicas.has_asked(node),

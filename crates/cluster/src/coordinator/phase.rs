@@ -4,6 +4,7 @@
 //! phase, or of another operation, can be mistaken for its own. What the coordinator does in a phase
 //! is in the file of that phase.
 
+use super::super::identity::NodeKey;
 use super::super::link::Peer;
 use super::super::version::Version;
 use super::replicas::{Replicas, State};
@@ -43,8 +44,34 @@ pub(super) struct Forwarded {
     pub to: Peer,
     /// When it was sent there.
     pub sent_at: Instant,
+    /// Another node that works on it, too, since the first one is late.
+    pub hedge: Option<Peer>,
+    /// Whether there has been one.
+    pub is_hedged: bool,
     /// Whether its key was hot then, so that the answer is worth a copy.
     pub hot: bool,
+}
+
+impl Forwarded {
+    /// It has just been sent to `to`.
+    pub(super) fn to(to: Peer, hot: bool, now: Instant) -> Self {
+        Self { to, sent_at: now, hedge: None, is_hedged: false, hot }
+    }
+
+    /// Whether `node` works on it.
+    pub(super) fn is_asked(&self, node: NodeKey) -> bool {
+        self.to.node == node || self.hedge.is_some_and(|hedge| hedge.node == node)
+    }
+
+    /// One of those asked, `node`, will not perform it. Returns whether the other one may.
+    pub(super) fn do_without(&mut self, node: NodeKey) -> bool {
+        assert!(self.is_asked(node), "whoever was not asked is not waited for");
+        let Some(hedge) = self.hedge.take() else { return false };
+        if self.to.node == node {
+            self.to = hedge;
+        }
+        true
+    }
 }
 
 /// The former holders of a key are asked for their records.

@@ -6,6 +6,7 @@ use super::super::store::ReplicaStore;
 use super::operation::{Ending, Operation, Progress, Step};
 use super::phase::{Congested, Phase};
 use super::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
+use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::time::Instant;
 
 /// Steps that one event can cause. Each step needs something new: a view, a newer version, another
@@ -20,14 +21,16 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
         first: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
     ) {
-        let id = operation.task.id;
-        if self.run(operation, turn, first) == Progress::Waits {
-            self.check_later(id, turn.now);
+        let (id, may_be_hedged) = (operation.task.id, self.may_be_hedged(&operation.task));
+        match self.run(operation, turn, first) {
+            Progress::Ended => {}
+            Progress::Waits if may_be_hedged => self.hedge_later(id, turn.now),
+            Progress::Waits => self.check_later(id, turn.now),
         }
     }
 
     /// Has an operation checked after [`CHECK_EVERY`].
-    fn check_later(&mut self, id: OperationId, now: Instant) {
+    pub(super) fn check_later(&mut self, id: OperationId, now: Instant) {
         let at = now.after(CHECK_EVERY);
         if self.checks.is_empty() {
             self.timers.set(Timer::Checks, Some(at));
@@ -147,7 +150,7 @@ impl Coordinator {
 
     /// Checks an operation in progress: whether its time is over, its view still in effect, and
     /// whoever it waits for still there.
-    fn check<S: ReplicaStore, O: Effects>(
+    pub(super) fn check<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -162,7 +165,7 @@ impl Coordinator {
         let Operation { task, phase } = operation;
         match phase {
             Phase::Queued | Phase::Waiting => Step::Route,
-            Phase::Forwarded(forwarded) => self.check_forwarded(task, forwarded.to, turn.now),
+            Phase::Forwarded(_) => self.check_forwarded(operation, turn),
             Phase::Congested(Congested { with, stamp: its_stamp }) => {
                 let may_wait = self.topology.peers.may_be_asked(with.node, turn.now);
                 if may_wait && *its_stamp == stamp { Step::Wait } else { Step::Route }
@@ -173,7 +176,7 @@ impl Coordinator {
             }
             Phase::Reading(read) if read.stamp == stamp => {
                 self.check_replicas(task, &mut read.replicas, false, turn);
-                self.read(operation, true, turn)
+                self.read(operation, REPLICAS_MAX, turn)
             }
             Phase::Fetching(_) | Phase::Reading(_) => Step::Route,
             Phase::Writing(_) => self.check_write(operation, turn),

@@ -13,9 +13,11 @@ use std::time::Duration;
 use super::super::identity::{Boot, NodeKey};
 use super::super::link::Peer;
 use super::super::message::{Message, Messages, NodeMessage};
+use super::super::roster::RosterMember;
 use super::super::store::{ReplicaStore, Scanned};
 use super::super::view::{RangeTransfer, Source};
 use super::shared::Shared;
+use super::topology::Topology;
 use super::{Effects, Timer, Turn};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
@@ -157,7 +159,14 @@ impl RangeTransfers {
     }
 
     /// Every live member has all data assigned to it: what this node no longer owns may be dropped.
+    /// If it owns nothing because it is replaced, it has returned and is about to have its keys back.
     pub(super) fn begin_sweep(&mut self, shared: &mut Shared<'_>) {
+        let Topology { me, boot, .. } = *shared.topology;
+        let view = shared.topology.view().expect("its data has been copied");
+        let own = view.index_of(me, boot).map(|node| view.member(node));
+        if own.is_some_and(RosterMember::is_replaced) {
+            return;
+        }
         self.sweep = Some(0);
         // A sweep goes on in every call; there is always one soon.
         shared.timers.set(Timer::Sweep, Some(Instant::default()));
@@ -182,9 +191,9 @@ impl RangeTransfers {
     }
 
     /// Stops waiting for holders that will never answer: another boot replaces them on the roster,
-    /// or they have left the roster and are dead.
+    /// or they are dead and no longer on the ring.
     ///
-    /// If the quorums guarantee that nothing is lost, a dead node that has left the roster is
+    /// If the quorums guarantee that nothing is lost, a dead node that is no longer on the ring is
     /// waited for until it would be forgotten: it may have been cut off, and have left at the
     /// moment of its return, with the only copy of writes it acknowledged meanwhile.
     fn note_gone_sources(&mut self, shared: &mut Shared<'_>, now: Instant) {
@@ -198,13 +207,16 @@ impl RangeTransfers {
         for transfer in &mut placement.transfers {
             let before = transfer.before.clone();
             for (member, at) in before.roster().members().iter().zip(0..) {
-                if transfer.sources[at] != Source::Missing || roster.has(member.key, member.boot) {
+                let present = roster.member(member.key);
+                let same_boot = present.is_some_and(|present| present.boot == member.boot);
+                let on_ring = same_boot && present.is_some_and(|present| !present.is_replaced());
+                if transfer.sources[at] != Source::Missing || on_ring {
                     continue;
                 }
-                let replaced = roster.member(member.key).is_some();
+                let restarted = present.is_some() && !same_boot;
                 let dead_since = shared.topology.peers.dead_since(member.key, member.boot);
                 let gone_at = dead_since.map(|since| since.after(patience));
-                if replaced || gone_at.is_some_and(|at| at <= now) {
+                if restarted || gone_at.is_some_and(|at| at <= now) {
                     Arc::make_mut(transfer).sources[at] = Source::Gone;
                 } else if let Some(at) = gone_at {
                     shared.timers.bring_forward(Timer::LostSources, at);

@@ -26,6 +26,7 @@ use super::operation::{Ending, Kind, Operation, Step, Task};
 use super::phase::{Phase, Read};
 use super::replicas::{Replica, Replicas, State};
 use super::{Coordinator, Effects, Members, Turn};
+use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -63,7 +64,7 @@ impl Coordinator {
         let searches_since = None;
         operation.phase =
             Phase::Reading(Read { stamp, needed, known, promise, replicas, searches_since });
-        self.read(operation, false, turn)
+        self.read(operation, 0, turn)
     }
 
     /// Starts reading again, from the same replicas.
@@ -93,40 +94,47 @@ impl Coordinator {
         version
     }
 
-    /// Asks as many replicas as are still needed, or `all`, and ends the phase when enough have
-    /// answered.
+    /// Asks as many replicas as are still needed, and up to `more`, and ends the phase when enough have
+    /// answered. Stalled ones come last.
     pub(super) fn read<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
-        all: bool,
+        more: usize,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let Operation { task, phase: Phase::Reading(read) } = operation else {
             unreachable!("the caller has seen its phase");
         };
+        let wanted = read.needed as usize + more;
         let mut under_way = read.replicas.answered() + read.replicas.asked();
-        for replica in read.replicas.iter_mut() {
-            let Replica { node, boot, state } = *replica;
-            if state != State::Unasked || (under_way >= read.needed as usize && !all) {
-                continue;
+        for stalled in [false, true] {
+            if under_way >= wanted {
+                break;
             }
-            if !self.topology.is_present(node, boot) || !self.topology.peers.admits(node, turn.now)
-            {
-                continue;
-            }
-            let Read { stamp, known, promise, .. } = *read;
-            let (operation, key) = (task.id, task.key.get());
-            let message = Message::Read { operation, stamp, known, promise, key };
-            match self.send(operation, node, key, &message, turn) {
-                Sent::Yes => {
-                    replica.state = State::Asked(turn.now);
-                    under_way += 1;
+            for replica in read.replicas.iter_mut() {
+                let Replica { node, boot, state } = *replica;
+                let key = task.key.get();
+                if state != State::Unasked
+                    || under_way >= wanted
+                    || !self.topology.is_present(node, boot)
+                    || self.topology.is_stalled(node, key, turn.now) != stalled
+                    || !self.topology.peers.admits(node, turn.now)
+                {
+                    continue;
                 }
-                Sent::Later => {
-                    replica.state = State::Congested;
-                    self.topology.peers.not_sent(node, turn.now);
+                let Read { stamp, known, promise, .. } = *read;
+                let message = Message::Read { operation: task.id, stamp, known, promise, key };
+                match self.send(task.id, node, key, &message, turn) {
+                    Sent::Yes => {
+                        replica.state = State::Asked(turn.now);
+                        under_way += 1;
+                    }
+                    Sent::Later => {
+                        replica.state = State::Congested;
+                        self.topology.peers.not_sent(node, turn.now);
+                    }
+                    Sent::No => self.topology.peers.failed(node, turn.now),
                 }
-                Sent::No => self.topology.peers.failed(node, turn.now),
             }
         }
         assert!(read.replicas.answered() >= 1, "this node has answered itself");
@@ -161,7 +169,7 @@ impl Coordinator {
         {
             let Some(since) = read.searches_since else {
                 read.searches_since = Some(turn.now);
-                return self.read(operation, true, turn);
+                return self.read(operation, REPLICAS_MAX, turn);
             };
             if self.may_be_found(task.key.get(), read, since, turn.now) {
                 return Step::Wait;
@@ -182,12 +190,17 @@ impl Coordinator {
             peer.is_some_and(|peer| self.topology.peers.is_moving(peer, before))
         };
         let peers = &self.topology.peers;
+        // Others have waited for it for as long.
+        let was_awaited = |node| {
+            let peer = self.topology.peer(node, key);
+            peer.is_some_and(|peer| peers.is_stalled_for(peer, SEARCH_PATIENCE, now))
+        };
         read.replicas.iter().any(|&Replica { node, boot, state }| {
             // One that has just been heard of will have a link in a moment.
             !matches!(state, State::Answered(_) | State::Failed)
                 && peers.is_alive(node, boot)
                 && peers.breaker(node, now) != Some(BreakerState::Open)
-                && (is_patient || moves(node))
+                && (is_patient && !was_awaited(node) || moves(node))
         })
     }
 
@@ -210,7 +223,7 @@ impl Coordinator {
                     // agree.
                     match state {
                         State::Unasked => Step::Wait,
-                        _ => this.read(operation, false, turn),
+                        _ => this.read(operation, 0, turn),
                     }
                 }
                 Phase::Fetching(fetch) if fetch.holders.has_asked(from.node) => {

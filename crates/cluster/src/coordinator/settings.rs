@@ -74,6 +74,8 @@ impl CoordinatorSettings {
 pub struct CoordinatorCounters {
     /// Requests forwarded to another node.
     pub forwarded: u64,
+    /// Reads for which another node was asked, too, because an answer was late.
+    pub hedged: u64,
     /// Requests of other nodes coordinated here.
     pub served: u64,
     /// Requests coordinated for this node's own clients.

@@ -22,6 +22,7 @@ use std::rc::Rc;
 mod clocks;
 mod computed;
 mod congested;
+mod hedging;
 mod put_off;
 mod searches;
 

@@ -11,6 +11,7 @@ use super::super::view::{Placement, RangeTransfer, Source, View};
 use super::{HISTORY_MAX, Members};
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
 
 /// How another node can be reached.
 #[derive(Clone, Copy, Debug)]
@@ -198,6 +199,13 @@ impl Topology {
     /// Whether this boot of a node can be reached, whatever its circuit breaker says.
     pub(super) fn is_present(&self, node: NodeKey, boot: Boot) -> bool {
         self.peers.is_present(node) && self.facts(node).is_some_and(|facts| facts.boot == boot)
+    }
+
+    /// Whether the core of `node` that owns `key` owes answers and is silent.
+    #[inline]
+    pub(super) fn is_stalled(&self, node: NodeKey, key: Key<'_>, now: Instant) -> bool {
+        let is_stalled = |peer| self.peers.is_stalled(peer, now);
+        self.peers.has_stalled(now) && self.peer(node, key).is_some_and(is_stalled)
     }
 
     /// A link with a core of `node` is there, if [`Topology::link_up`] is called next.

@@ -50,7 +50,8 @@ impl Way {
         self.longest_send = self.longest_send.max(sent.len());
         let mut rest = &sent[..];
         while !rest.is_empty() {
-            let Ok(Opened::Frame { consumed, body }) = self.opener.open(rest) else {
+            let mut scratch = Vec::new();
+            let Ok(Opened::Frame { consumed, body }) = self.opener.open(rest, &mut scratch) else {
                 panic!("not whole frames")
             };
             assert!(body.len() <= FRAME_BYTES_MAX);

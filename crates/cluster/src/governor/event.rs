@@ -60,6 +60,10 @@ pub enum GovernorEvent<'b> {
     Flush(Flushed),
     /// This node's weight has changed.
     SetWeight(u32),
+    /// An operator wants this dead node off the roster now; see [`Governor::forgettable`].
+    ///
+    /// [`Governor::forgettable`]: super::Governor::forgettable
+    Forget(NodeKey),
     /// Leave the roster. [`GovernorEffect::HandedOver`] follows when others have copied this node's
     /// data.
     Leave,

@@ -159,9 +159,11 @@ impl Governor {
             return None;
         }
         // A list without this node may be that of a cluster which it has yet to join, and from
-        // which it is cut off. If most of those listed are here, that cluster has ended.
-        let enough =
-            names_itself || 2 * missing.len() < listed.len() + self.unresolved_names().count();
+        // which it is cut off. If most of those listed are here, that cluster has ended. So it is
+        // with any list if data must not be lost: as dead nodes are replaced, more of them may have
+        // been restarted than a write quorum has.
+        let most = 2 * missing.len() < listed.len() + self.unresolved_names().count();
+        let enough = most || names_itself && !self.settings.replication.is_strict();
         let patience = if listed[0] == own { FOUND_AFTER } else { FOUND_LATE_AFTER };
         (!enough || now.since(started) < patience).then_some(Obstacle::Missing(missing))
     }
@@ -180,8 +182,8 @@ impl Governor {
     }
 
     /// Number of nodes without a cluster needed to found one, unless this node has none to join.
-    /// Acknowledged writes are on a write quorum; if that many nodes have lost them, or never had
-    /// them, the guarantee no longer applies. Fewer may have been restarted and cut off, and would
+    /// Acknowledged writes are on a write quorum; if that many nodes have lost them at once, or never
+    /// had them, the guarantee no longer applies. Fewer may have been restarted and cut off, and would
     /// answer with misses.
     fn founders_needed(&self) -> usize {
         let own = self.identity().gossip;

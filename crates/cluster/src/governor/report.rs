@@ -5,7 +5,28 @@ use super::{Governor, MemberStatus};
 use crate::identity::{Boot, Identity, NodeKey};
 use crate::membership::Health;
 
+/// Whether this node is leaving its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Departure {
+    /// It stays.
+    #[default]
+    None,
+    /// Others are copying its items.
+    Copying,
+    /// Others have everything they need.
+    Complete,
+}
+
 impl Governor {
+    /// Whether this node is leaving.
+    pub fn departure(&self) -> Departure {
+        match (self.leaving, self.handed_over) {
+            (false, _) => Departure::None,
+            (true, false) => Departure::Copying,
+            (true, true) => Departure::Complete,
+        }
+    }
+
     /// All members and former members that are remembered, this node included, by id.
     pub fn members(&self) -> Vec<MemberStatus> {
         let roster = self.consensus.roster();

@@ -6,6 +6,8 @@ use crate::membership::Health;
 use crate::version::Version;
 use ringlane_types::key::{Database, Databases};
 
+mod steering;
+
 const STEP: Duration = Duration::from_millis(20);
 /// A node without a cluster has said within this time what it waits for.
 const REPORTED_AFTER: Duration = Duration::from_secs(4);
@@ -56,6 +58,7 @@ impl World {
             join_names: Vec::new(),
             ring,
             replication: self.replication,
+            replace_after: Some(Duration::from_secs(10)),
             weight: 1,
             core_count: 1,
         };
@@ -271,6 +274,19 @@ fn fewer_than_a_write_quorum_found_no_cluster_that_promises_quorums() {
 }
 
 #[test]
+fn a_half_of_those_listed_founds_no_cluster_that_promises_quorums() {
+    let mut world = World::new();
+    world.replication = Replication::new(3, 2, 2).expect("valid");
+    let a = world.start("a", 1, &[1, 2, 3, 4]);
+    world.start("b", 2, &[1, 2, 3, 4]);
+    world.run(40);
+    assert!(world.nodes[a].view.is_none(), "the others may have replaced both");
+    world.start("c", 3, &[1, 2, 3, 4]);
+    world.run(10);
+    assert_eq!(world.members(a), ["a", "b", "c"]);
+}
+
+#[test]
 fn a_dead_node_stays_a_member_for_a_while_and_is_then_removed() {
     let mut world = World::new();
     world.start("a", 1, &[]);
@@ -282,6 +298,43 @@ fn a_dead_node_stays_a_member_for_a_while_and_is_then_removed() {
     assert_eq!(world.members(0), ["a", "b", "c"]);
     world.run(30);
     (0..2).for_each(|at| assert_eq!(world.members(at), ["a", "b"]));
+}
+
+/// The members on whom keys are placed, after one of `count` nodes has been dead for a while, and after
+/// it has returned.
+fn placed_without_one_and_after(count: u8, replication: Replication) -> (usize, usize) {
+    let mut world = World::new();
+    world.replication = replication;
+    for number in 1..=count {
+        world.start(&format!("n{number}"), number, &[1, 2, 3]);
+    }
+    world.run(15);
+    let placed = |world: &World| {
+        let view = world.nodes[0].view.as_ref().expect("it has a view");
+        assert_eq!(view.roster().members().len(), count as usize, "nobody has lost its seat");
+        view.ring().shares().iter().filter(|share| **share > 0).count()
+    };
+    world.nodes[1].running = false;
+    world.run(10);
+    assert_eq!(placed(&world), count as usize, "it has just died");
+    world.run(7);
+    let without = placed(&world);
+    world.nodes[1].running = true;
+    world.run(5);
+    (without, placed(&world))
+}
+
+#[test]
+fn a_dead_node_is_replaced_until_it_returns_if_that_is_safe_and_others_can() {
+    let quorums = |n, w, r| Replication::new(n, w, r).expect("valid");
+    for replication in [quorums(2, 1, 1), quorums(2, 2, 2)] {
+        assert_eq!(placed_without_one_and_after(3, replication), (2, 3), "{replication:?}");
+    }
+    assert_eq!(placed_without_one_and_after(4, quorums(3, 2, 2)), (3, 4));
+    // Three of three are needed, one replica answers reads alone, and there are no other copies.
+    for replication in [quorums(3, 2, 2), quorums(2, 2, 1), quorums(1, 1, 1)] {
+        assert_eq!(placed_without_one_and_after(3, replication), (3, 3), "{replication:?}");
+    }
 }
 
 #[test]

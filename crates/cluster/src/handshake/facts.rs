@@ -3,34 +3,23 @@
 use core::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use super::super::frame::TAG_BYTES;
 use super::super::identity::{Boot, NodeKey};
+use super::super::keys::TAG_BYTES;
 use super::super::link::{ClientEndpoint, NODE_CORE, Peer};
 use super::super::membership::Terms;
-use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Nonce, Party, VERSION};
+use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, VERSION};
 use ringlane_ring::NODE_ID_BYTES_MAX;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// Maximum plausible cores of a node: there is a link to each.
 const CORES_MAX: u16 = 1024;
 
+/// Bytes of a side's share of the key exchange.
+const SHARE_BYTES: usize = 32;
+
 /// Longest facts: see the head of this module.
-const FACTS_BYTES_MAX: usize = 2
-    + 16
-    + 1
-    + 1
-    + NODE_ID_BYTES_MAX
-    + 8
-    + 2
-    + 2
-    + 8
-    + 4
-    + 19
-    + 2
-    + 8
-    + 2
-    + 8
-    + size_of::<Nonce>();
+const FACTS_BYTES_MAX: usize =
+    2 + 16 + 1 + 1 + NODE_ID_BYTES_MAX + 8 + 2 + 2 + 8 + 4 + 19 + 2 + 2 + 8 + 2 + 8 + SHARE_BYTES;
 
 const _: () = {
     assert!(HEAD_BYTES + FACTS_BYTES_MAX + TAG_BYTES <= MESSAGE_BYTES_MAX, "any id fits");
@@ -52,6 +41,7 @@ pub(super) struct PeerHello {
     pub to: NodeKey,
     pub to_core: u16,
     pub pass: u64,
+    pub share: [u8; SHARE_BYTES],
 }
 
 /// Appends what `party` says of itself.
@@ -60,7 +50,7 @@ pub(super) fn write_facts(
     core: u16,
     to: Peer,
     pass: u64,
-    nonce: &Nonce,
+    share: &[u8; SHARE_BYTES],
     out: &mut Vec<u8>,
 ) {
     out.put_u16(VERSION);
@@ -72,14 +62,15 @@ pub(super) fn write_facts(
     out.put_u16(party.core_count);
     out.put_u64(party.hash_seed);
     out.put_u32(party.frame_bytes_max);
-    let ClientEndpoint { ip, port, shard_ports } = party.clients;
+    let ClientEndpoint { ip, port, shard_ports, redis_cluster_port } = party.clients;
     // Without an address of its own the one of no host, which is no one's.
     out.put_address((ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port).into());
     out.put_u16(shard_ports.unwrap_or(0));
+    out.put_u16(redis_cluster_port.unwrap_or(0));
     out.put_u64(to.node.0);
     out.put_u16(to.core);
     out.put_u64(pass);
-    out.put(nonce);
+    out.put(share);
 }
 
 /// What the other side says of itself.
@@ -107,8 +98,8 @@ pub(super) fn read_facts(reader: &mut Reader<'_>) -> Result<PeerHello, CodecErro
         to: NodeKey(reader.u64()?),
         to_core: reader.u16()?,
         pass: reader.u64()?,
+        share: reader.take(SHARE_BYTES)?.try_into().expect("as many as were taken"),
     };
-    reader.take(size_of::<Nonce>())?;
     if !(1..=CORES_MAX).contains(&other.core_count)
         || (other.core != NODE_CORE && other.core >= other.core_count)
     {
@@ -118,10 +109,11 @@ pub(super) fn read_facts(reader: &mut Reader<'_>) -> Result<PeerHello, CodecErro
 }
 
 fn read_client_endpoint(reader: &mut Reader<'_>) -> Result<ClientEndpoint, CodecError> {
-    let (address, base) = (reader.address()?, reader.u16()?);
+    let (address, base, redis) = (reader.address()?, reader.u16()?, reader.u16()?);
     Ok(ClientEndpoint {
         ip: Some(address.ip()).filter(|ip| !ip.is_unspecified()),
         port: address.port(),
         shard_ports: Some(base).filter(|&base| base != 0),
+        redis_cluster_port: Some(redis).filter(|&port| port != 0),
     })
 }

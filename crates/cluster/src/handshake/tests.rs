@@ -5,14 +5,19 @@ use super::super::quorum::Replication;
 use super::*;
 use ringlane_ring::{NODE_ID_BYTES_MAX, RingParameters};
 
-const NONCES: [Nonce; 2] = [[1; 16], [2; 16]];
+const EPHEMERALS: [Ephemeral; 2] = [[1; 32], [2; 32]];
 
 fn terms(name: &str) -> Terms {
     Terms::new(name, RingParameters::default(), Replication::default())
 }
 
 fn clients() -> ClientEndpoint {
-    ClientEndpoint { ip: Some([10, 0, 0, 1].into()), port: 11211, shard_ports: Some(21000) }
+    ClientEndpoint {
+        ip: Some([10, 0, 0, 1].into()),
+        port: 11211,
+        shard_ports: Some(21000),
+        redis_cluster_port: Some(6379),
+    }
 }
 
 fn party(id: &str, key: Option<&[u8]>) -> Party {
@@ -24,7 +29,7 @@ fn party(id: &str, key: Option<&[u8]>) -> Party {
         frame_bytes_max: 1 << 20,
         clients: clients(),
         terms: terms("test"),
-        key: key.map(AuthKey::from_file_contents),
+        key: key.map(|key| AuthKey::from_file_contents(key).into()),
         listed: None,
     }
 }
@@ -61,14 +66,14 @@ struct Met {
 fn meet_with(
     parties: &[Party; 2],
     cores: [u16; 2],
-    nonces: [Nonce; 2],
+    ephemerals: [Ephemeral; 2],
     mut tamper: impl FnMut(usize, usize, &mut Vec<u8>),
 ) -> Met {
     let [dialler, acceptor] = parties.clone().map(Arc::new);
     let peer = Peer { node: NodeKey::of(&acceptor.id), core: cores[1] };
     let mut out = Vec::new();
-    let dialling = Handshake::dial(dialler, cores[0], peer, 0, nonces[0], &mut out);
-    let mut sides = [dialling, Handshake::accept(acceptor, nonces[1])];
+    let dialling = Handshake::dial(dialler, cores[0], peer, 0, ephemerals[0], &mut out);
+    let mut sides = [dialling, Handshake::accept(acceptor, ephemerals[1])];
     let mut met = Met::default();
     let mut queue: Vec<(usize, Vec<u8>)> = split(&out).into_iter().map(|m| (0, m)).collect();
     while !queue.is_empty() {
@@ -87,7 +92,7 @@ fn meet_with(
 }
 
 fn meet(parties: &[Party; 2]) -> Met {
-    meet_with(parties, [2, 3], NONCES, |_, _, _| {})
+    meet_with(parties, [2, 3], EPHEMERALS, |_, _, _| {})
 }
 
 fn assert_refused(met: &Met, by: usize, reason: HandshakeRefusal) {
@@ -102,7 +107,8 @@ fn carry(from: &mut LinkSession, to: &mut LinkSession, body: &[u8]) -> Vec<u8> {
     let start = from.sealer.begin(&mut bytes);
     bytes.extend_from_slice(body);
     from.sealer.end(start, &mut bytes);
-    let opened = to.opener.open(&bytes);
+    let mut scratch = Vec::new();
+    let opened = to.opener.open(&bytes, &mut scratch);
     assert_eq!(opened, Ok(Opened::Frame { consumed: bytes.len(), body }));
     bytes
 }
@@ -132,8 +138,8 @@ fn a_wrong_or_missing_key_is_refused_and_both_know_why() {
         [(Some(&b"one"[..]), Some(&b"two"[..])), (Some(b"one"), None), (None, Some(b"two"))]
     {
         let mut parties = pair(None);
-        parties[0].key = first.map(AuthKey::from_file_contents);
-        parties[1].key = second.map(AuthKey::from_file_contents);
+        parties[0].key = first.map(|key| AuthKey::from_file_contents(key).into());
+        parties[1].key = second.map(|key| AuthKey::from_file_contents(key).into());
         assert_refused(&meet(&parties), 1, HandshakeRefusal::Key);
     }
 }
@@ -159,7 +165,7 @@ fn who_should_have_waited_or_wants_what_is_not_there_is_refused() {
     let [a, b] = pair(None);
     assert_refused(&meet(&[b.clone(), a.clone()]), 1, HandshakeRefusal::Order);
     assert_refused(&meet(&[a.clone(), a.clone()]), 1, HandshakeRefusal::Order);
-    let cores = |cores| meet_with(&[a.clone(), b.clone()], cores, NONCES, |_, _, _| {});
+    let cores = |cores| meet_with(&[a.clone(), b.clone()], cores, EPHEMERALS, |_, _, _| {});
     assert_refused(&cores([2, 4]), 1, HandshakeRefusal::Core);
     assert_refused(&cores([2, NODE_CORE]), 1, HandshakeRefusal::Core);
     assert_refused(&cores([NODE_CORE, 2]), 1, HandshakeRefusal::Core);
@@ -169,12 +175,12 @@ fn who_should_have_waited_or_wants_what_is_not_there_is_refused() {
 #[test]
 fn a_node_that_took_over_an_address_is_not_taken_for_the_one_before() {
     let [dialler, acceptor] = pair(None);
-    let (dialler, stranger) = (Arc::new(dialler), Arc::new(party("c", None)));
+    let (dialler, outsider) = (Arc::new(dialler), Arc::new(party("c", None)));
     let peer = Peer { node: NodeKey::of(&acceptor.id), core: 0 };
     let mut hello = Vec::new();
-    Handshake::dial(dialler, 0, peer, 0, NONCES[0], &mut hello);
+    Handshake::dial(dialler, 0, peer, 0, EPHEMERALS[0], &mut hello);
     let mut out = Vec::new();
-    let outcome = Handshake::accept(stranger, NONCES[1]).handle(&hello, &mut out);
+    let outcome = Handshake::accept(outsider, EPHEMERALS[1]).handle(&hello, &mut out);
     assert!(matches!(outcome, Err(HandshakeError::Refused(HandshakeRefusal::Node))));
 }
 
@@ -185,15 +191,15 @@ fn a_recorded_handshake_opens_nothing() {
     let [Some(dialler), Some(acceptor)] = &mut recorded.sessions else { panic!("{recorded:?}") };
     let frame = carry(dialler, acceptor, b"delete everything");
 
-    // The whole of the dialler's part again, to an acceptor with a nonce of its own.
+    // The whole of the dialler's part again, to an acceptor with a ephemeral of its own.
     let replay = |from: usize, at: usize, bytes: &mut Vec<u8>| {
         if from == 0 && at < recorded.said[0].len() {
             bytes.clone_from(&recorded.said[0][at]);
         }
     };
-    let met = meet_with(&parties, [2, 3], [[9; 16], [8; 16]], replay);
+    let met = meet_with(&parties, [2, 3], [[9; 32], [8; 32]], replay);
     assert!(met.sessions[1].is_none(), "{met:?}");
-    let mut acceptor = Handshake::accept(Arc::new(parties[1].clone()), [8; 16]);
+    let mut acceptor = Handshake::accept(Arc::new(parties[1].clone()), [8; 32]);
     let mut out = Vec::new();
     assert!(matches!(
         acceptor.handle(&recorded.said[0][0], &mut out),
@@ -202,19 +208,19 @@ fn a_recorded_handshake_opens_nothing() {
     let outcome = acceptor.handle(&recorded.said[0][1], &mut out);
     assert!(matches!(outcome, Err(HandshakeError::Refused(HandshakeRefusal::Replay))));
 
-    // The acceptor's part again, to a dialler with another nonce.
+    // The acceptor's part again, to a dialler with another ephemeral.
     let replay = |from: usize, _: usize, bytes: &mut Vec<u8>| {
         if from == 1 {
             bytes.clone_from(&recorded.said[1][0]);
         }
     };
-    let met = meet_with(&parties, [2, 3], [[9; 16], [2; 16]], replay);
+    let met = meet_with(&parties, [2, 3], [[9; 32], [2; 32]], replay);
     assert!(met.sessions[0].is_none(), "{met:?}");
 
     // A frame of that session in another one between the same two, either way.
-    let mut met = meet_with(&parties, [2, 3], [[9; 16], [8; 16]], |_, _, _| {});
+    let mut met = meet_with(&parties, [2, 3], [[9; 32], [8; 32]], |_, _, _| {});
     for session in met.sessions.iter_mut().flatten() {
-        assert!(session.opener.open(&frame).is_err());
+        assert!(session.opener.open(&frame, &mut Vec::new()).is_err());
     }
 }
 
@@ -224,7 +230,7 @@ fn every_changed_bit_is_found_out() {
     let lengths = meet(&parties).said.map(|said| said.iter().map(Vec::len).collect::<Vec<_>>());
     for (from, at) in [(0, 0), (1, 0), (0, 1)] {
         for bit in 0..lengths[from][at] * 8 {
-            let met = meet_with(&parties, [2, 3], NONCES, |side, number, bytes| {
+            let met = meet_with(&parties, [2, 3], EPHEMERALS, |side, number, bytes| {
                 if (side, number) == (from, at) {
                     bytes[bit / 8] ^= 1 << (bit % 8);
                 }
@@ -243,7 +249,7 @@ fn another_version_is_told_so_whatever_follows_it() {
         out.put(b"of a form not known yet");
     });
     let mut out = Vec::new();
-    let mut acceptor = Handshake::accept(Arc::new(party("a", None)), NONCES[1]);
+    let mut acceptor = Handshake::accept(Arc::new(party("a", None)), EPHEMERALS[1]);
     let outcome = acceptor.handle(&hello, &mut out);
     assert!(matches!(outcome, Err(HandshakeError::Refused(HandshakeRefusal::Version))));
     assert_eq!(out[HEAD_BYTES..], [HandshakeRefusal::Version as u8]);
@@ -255,7 +261,7 @@ fn messages_are_short() {
     let mut out = Vec::new();
     let peer = Peer { node: NodeKey(1), core: 0 };
     let party = Arc::new(party(&longest, Some(b"secret")));
-    Handshake::dial(party, 0, peer, 0, NONCES[0], &mut out);
+    Handshake::dial(party, 0, peer, 0, EPHEMERALS[0], &mut out);
     assert!(out.len() <= MESSAGE_BYTES_MAX, "{}", out.len());
 }
 
@@ -272,8 +278,8 @@ proptest! {
         let mut out = Vec::new();
         let peer = Peer { node: NodeKey::of(&acceptor.id), core: 0 };
         let mut side = match dialled {
-            true => Handshake::dial(dialler, 0, peer, 0, NONCES[0], &mut out),
-            false => Handshake::accept(acceptor, NONCES[1]),
+            true => Handshake::dial(dialler, 0, peer, 0, EPHEMERALS[0], &mut out),
+            false => Handshake::accept(acceptor, EPHEMERALS[1]),
         };
         let _ = side.handle(&bytes, &mut out);
         let mut message = MAGIC.to_le_bytes().to_vec();
@@ -296,8 +302,8 @@ fn whoever_is_asked_learns_what_the_caller_shows_and_may_refuse_it() {
     let peer = Peer { node: NodeKey::of(&acceptor.id), core: 0 };
     let expected = Caller { node: NodeKey::of(&dialler.id), boot: dialler.boot, pass: 77 };
     let (mut hello, mut out) = (Vec::new(), Vec::new());
-    let mut dialling = Handshake::dial(dialler, 0, peer, 77, NONCES[0], &mut hello);
-    let mut asked = Handshake::accept(acceptor, NONCES[1]);
+    let mut dialling = Handshake::dial(dialler, 0, peer, 77, EPHEMERALS[0], &mut hello);
+    let mut asked = Handshake::accept(acceptor, EPHEMERALS[1]);
     let Ok(HandshakeStep::Called(caller)) = asked.handle(&hello, &mut out) else {
         panic!("no caller")
     };
@@ -313,4 +319,15 @@ fn whoever_is_asked_learns_what_the_caller_shows_and_may_refuse_it() {
     let mut proof = Vec::new();
     message(&mut proof, Kind::Proof, |_| {});
     assert_eq!(asked.handle(&proof, &mut none).unwrap_err(), HandshakeError::Malformed);
+}
+
+#[test]
+fn a_dialler_is_answered_under_whichever_accepted_key_it_uses() {
+    for (used, is_accepted) in [(b"old", true), (b"new", true), (b"odd", false)] {
+        let mut parties = pair(Some(used));
+        let [used, other] = [b"old", b"new"].map(|key| AuthKey::from_file_contents(key));
+        parties[1].key = Some(Keyring { used, other: Some(other) });
+        let met = meet_with(&parties, [2, 3], EPHEMERALS, |_, _, _| {});
+        assert_eq!(met.sessions.map(|session| session.is_some()), [is_accepted; 2]);
+    }
 }

@@ -7,7 +7,7 @@
 //!   short while, and only for the address that was probed.
 //! - A *cookie* accompanies everything that this node sends to an address, and is required in gossip
 //!   that claims to come from there. It is computed from a secret and the address, so no state is
-//!   kept for strangers.
+//!   kept for outsiders.
 //!
 //! Third parties are never sent more than join probes, a bounded number per second and address.
 
@@ -15,8 +15,8 @@ use core::net::SocketAddr;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::frame::AuthKey;
 use super::super::identity::{Boot, Identity, NodeKey};
+use super::super::keys::AuthKey;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Writer;
 

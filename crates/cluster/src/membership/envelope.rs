@@ -1,19 +1,25 @@
 //! The envelope of gossip datagrams: whose they are, and whether they may be believed.
+//!
+//! With a key the body is encrypted and the head authenticated by AES-256-GCM-SIV (RFC 8452). All nodes share
+//! that key and make their nonces of clocks and ids; this cipher survives one that is used twice.
 
 use core::net::SocketAddr;
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::super::frame::{AuthKey, TAG_BYTES};
+use aes_gcm_siv::{AeadInOut, Aes256GcmSiv, KeyInit, Nonce};
+
 use super::super::identity::{Boot, NodeKey};
+use super::super::keys::{AuthKey, Keyring, TAG_BYTES};
 use super::contacts::Secret;
 use super::{GossipRefusal, MembershipSettings, Terms};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 
-const MAGIC: u32 = u32::from_le_bytes(*b"RLg3");
+const MAGIC: u32 = u32::from_le_bytes(*b"RLg4");
 /// What datagrams of versions before this one begin with.
-const MAGICS_BEFORE: [[u8; 4]; 2] = [*b"RLg1", *b"RLg2"];
+const MAGICS_BEFORE: [[u8; 4]; 3] = [*b"RLg1", *b"RLg2", *b"RLg3"];
 /// Set in the kind when a tag follows the body.
 const TAGGED: u8 = 0x80;
 pub(super) const HEAD_BYTES: usize = 61;
@@ -40,6 +46,18 @@ pub(super) enum Kind {
     Cookie = 4,
 }
 
+impl Kind {
+    /// How many bytes of a datagram of this length, without its tag, are not encrypted. A node with another key
+    /// must be able to refuse a probe by its nonce, and to be understood.
+    fn clear_bytes(self, bytes: usize) -> usize {
+        match self {
+            Kind::Refused => bytes,
+            Kind::JoinProbe => bytes.min(HEAD_BYTES + size_of::<u64>()),
+            Kind::Gossip | Kind::JoinAck | Kind::Cookie => HEAD_BYTES,
+        }
+    }
+}
+
 /// What the head of a datagram says, apart from what all have in common.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
@@ -60,7 +78,7 @@ pub(super) enum Opened<'b> {
     /// Its sender claims to refuse us; the nonce shows whether it was asked.
     RefusedUs { reason: GossipRefusal, nonce: u64, other: Option<IdHolder> },
     /// Of the right cluster. What it proves beyond that tell its nonce, or the cookie it shows.
-    Accepted { kind: Kind, head: Head, body: &'b [u8] },
+    Accepted { kind: Kind, head: Head, body: Cow<'b, [u8]> },
 }
 
 /// The process that runs under our id, as somebody says.
@@ -73,7 +91,8 @@ pub(super) struct IdHolder {
 /// Wraps and unwraps this node's datagrams.
 pub(super) struct Envelope {
     terms: Terms,
-    key: Option<AuthKey>,
+    /// One for each accepted key, beginning with the one in use; none without a key.
+    ciphers: Vec<Aes256GcmSiv>,
     sender: NodeKey,
     boot: Boot,
     /// The last number used.
@@ -101,7 +120,7 @@ impl Envelope {
     ) -> Self {
         Self {
             terms: settings.terms,
-            key: settings.key.as_ref().map(|key| key.child(&[b"gossip"])),
+            ciphers: settings.key.as_ref().map(ciphers).unwrap_or_default(),
             sender,
             boot,
             sequence: 0,
@@ -109,6 +128,11 @@ impl Envelope {
             senders: HashMap::new(),
             secret,
         }
+    }
+
+    pub(super) fn set_keys(&mut self, keys: &Keyring) {
+        assert!(!self.ciphers.is_empty(), "a cluster has a key from its start, or never");
+        self.ciphers = ciphers(keys);
     }
 
     /// The datagram to `to`, which wants to see `shown`.
@@ -125,7 +149,7 @@ impl Envelope {
         assert!(self.sequence > former, "each datagram has a number of its own");
         let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len() + TAG_BYTES);
         bytes.put_u32(MAGIC);
-        bytes.put_u8(kind as u8 | if self.key.is_some() { TAGGED } else { 0 });
+        bytes.put_u8(kind as u8 | if self.ciphers.is_empty() { 0 } else { TAGGED });
         self.terms.write(&mut bytes);
         bytes.put_u64(self.sender.0);
         bytes.put_u64(self.boot.0);
@@ -134,9 +158,11 @@ impl Envelope {
         bytes.put_u64(self.secret.cookie(to));
         assert!(bytes.len() == HEAD_BYTES);
         bytes.extend_from_slice(body);
-        if let Some(key) = &self.key {
-            let tag = key.tag(&[&bytes]);
-            bytes.extend_from_slice(&tag);
+        if let Some(cipher) = self.ciphers.first() {
+            let (clear, secret) = bytes.split_at_mut(kind.clear_bytes(HEAD_BYTES + body.len()));
+            let nonce = nonce(self.sender, self.sequence);
+            let tag = cipher.encrypt_inout_detached(&nonce, clear, secret.into());
+            bytes.extend_from_slice(&tag.expect("the cipher takes 64 GiB"));
         }
         bytes
     }
@@ -171,19 +197,17 @@ impl Envelope {
         };
         // Only a join probe is answered: an answer to every forged datagram would multiply traffic.
         let refused = |reason| Opened::Refused { reason, tell: kind == Kind::JoinProbe };
-        let authentic = match &self.key {
-            Some(key) => tagged && key.verifies(&[&bytes[..end]], &bytes[end..]),
-            None => !tagged,
+        let authentic = match tagged {
+            true => self.decrypt(kind, &nonce(sender, sequence), bytes).map(Cow::Owned),
+            false => self.ciphers.is_empty().then_some(Cow::Borrowed(body)),
         };
         if kind == Kind::Refused {
-            return refusal(body, authentic).unwrap_or(Opened::Noise);
+            return refusal(body, authentic.is_some()).unwrap_or(Opened::Noise);
         }
         if let Some(reason) = self.terms.refuse(&terms) {
             return refused(reason);
         }
-        if !authentic {
-            return refused(GossipRefusal::Key);
-        }
+        let Some(body) = authentic else { return refused(GossipRefusal::Key) };
         // Our own, by another of our addresses; or of another process that runs under our id, and
         // is to be told so.
         if sender == self.sender && (boot == self.boot || kind != Kind::JoinProbe) {
@@ -192,10 +216,22 @@ impl Envelope {
         if !self.may_have_started(boot, now) {
             return refused(GossipRefusal::Replay);
         }
-        if self.key.is_some() && !self.first_time(sender, boot, sequence, now) {
+        if tagged && !self.first_time(sender, boot, sequence, now) {
             return Opened::Refused { reason: GossipRefusal::Replay, tell: false };
         }
         Opened::Accepted { kind, head, body }
+    }
+
+    /// The body of a datagram with head and tag, if it was sealed with an accepted key.
+    fn decrypt(&self, kind: Kind, nonce: &Nonce, datagram: &[u8]) -> Option<Vec<u8>> {
+        let (sealed, tag) = datagram.split_last_chunk::<TAG_BYTES>()?;
+        let clear = &sealed[..kind.clear_bytes(sealed.len())];
+        self.ciphers.iter().find_map(|cipher| {
+            let mut body = sealed[HEAD_BYTES..].to_vec();
+            let secret = &mut body[clear.len() - HEAD_BYTES..];
+            cipher.decrypt_inout_detached(nonce, clear, secret.into(), tag.into()).ok()?;
+            Some(body)
+        })
     }
 
     /// Whether a process can have started as `boot`, as far as clocks may differ. A later one would
@@ -237,6 +273,18 @@ impl Envelope {
         assert!(numbers.recent.len() <= RECENT_MAX && self.senders.len() <= SENDERS_MAX);
         true
     }
+}
+
+fn ciphers(keys: &Keyring) -> Vec<Aes256GcmSiv> {
+    let cipher = |key: &AuthKey| Aes256GcmSiv::new(key.child(&[b"sealed gossip"]).bytes().into());
+    keys.accepted().map(cipher).collect()
+}
+
+fn nonce(sender: NodeKey, sequence: u64) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[..4].copy_from_slice(&(sender.0 as u32).to_le_bytes());
+    nonce[4..].copy_from_slice(&sequence.to_le_bytes());
+    nonce.into()
 }
 
 /// What a refusal says. The reason of a node that was asked is believed even without the key: a

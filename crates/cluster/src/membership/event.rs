@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use foca::PeriodicParams;
 
-use super::super::frame::AuthKey;
 use super::super::identity::{Boot, Identity, NodeKey};
+use super::super::keys::Keyring;
 use super::super::version::CLOCKS_DIFFER_MAX;
 use super::{GossipRefusal, Terms};
 
@@ -21,7 +21,7 @@ pub struct MembershipSettings {
     /// Settings that all members must have in common.
     pub terms: Terms,
     /// The cluster's key; `None` accepts every node.
-    pub key: Option<AuthKey>,
+    pub key: Option<Keyring>,
     /// How often a member is probed.
     pub probe_period: Duration,
     /// A member is dead after this many periods without a sign of life, at least 2: one to suspect

@@ -38,7 +38,7 @@ impl Membership {
             }
             Opened::Accepted { kind, head, body } => {
                 let asked_with = bytes.len();
-                self.accepted(from, kind, head, (body, asked_with), now, effects);
+                self.accepted(from, kind, head, (&body, asked_with), now, effects);
             }
         }
     }

@@ -82,7 +82,7 @@ impl GossipRefusal {
     }
 
     /// The reason with this number on the wire.
-    pub fn from_wire(number: u8) -> Option<Self> {
+    pub(crate) fn from_wire(number: u8) -> Option<Self> {
         use GossipRefusal::*;
         let all = [Cluster, Parameters, Key, Replay, NotListed, IdInUse, Version];
         all.into_iter().find(|reason| *reason as u8 == number)

@@ -1,11 +1,11 @@
 use std::collections::BTreeMap;
 
-use super::super::frame::AuthKey;
+use super::super::keys::AuthKey;
 use super::super::quorum::Replication;
 use super::*;
 use ringlane_ring::RingParameters;
 
-mod strangers;
+mod outsiders;
 
 const START: Instant = Instant::from_millis(1_700_000_000_000);
 
@@ -295,9 +295,9 @@ fn a_dead_node_is_forgotten_after_the_configured_time() {
 }
 
 #[test]
-fn a_stranger_is_refused_and_both_sides_learn_why() {
+fn an_outsider_is_refused_and_both_sides_learn_why() {
     let keyed = |settings, key: &[u8]| MembershipSettings {
-        key: Some(AuthKey::from_file_contents(key)),
+        key: Some(AuthKey::from_file_contents(key).into()),
         ..settings
     };
     let other_ring = RingParameters { points_per_weight: 100, ..Default::default() };
@@ -335,7 +335,7 @@ fn a_stranger_is_refused_and_both_sides_learn_why() {
 #[test]
 fn a_keyed_cluster_forms_and_believes_no_recording() {
     let keyed = |number| MembershipSettings {
-        key: Some(AuthKey::from_file_contents(b"secret")),
+        key: Some(AuthKey::from_file_contents(b"secret").into()),
         ..chain(number)
     };
     let mut world = cluster(3, keyed);
@@ -370,7 +370,7 @@ fn superseded(events: &[MembershipEffect]) -> bool {
 fn of_two_processes_with_one_id_the_one_that_is_there_stays() {
     for keyed in [false, true] {
         let settings = |mut settings: MembershipSettings| {
-            settings.key = keyed.then(|| AuthKey::from_file_contents(b"secret"));
+            settings.key = keyed.then(|| AuthKey::from_file_contents(b"secret").into());
             settings
         };
         let mut world = cluster(3, |number| settings(chain(number)));

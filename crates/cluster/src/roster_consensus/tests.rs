@@ -222,6 +222,23 @@ fn a_restarted_member_has_no_vote_until_it_is_in_the_roster_again() {
 }
 
 #[test]
+fn a_node_that_was_added_and_replaced_unawares_is_told_so() {
+    let mut world = World::with_members(4, &["a", "b", "c"]);
+    world.start("c", 2);
+    world.cut = |_, to| to == key("c");
+    for change in [adding("c", 2), RosterChange::Replace { key: key("c"), boot: Boot(2) }] {
+        world.request("a", change);
+        world.run(5_000);
+    }
+    world.cut = |_, _| false;
+    // The others decide nothing before it has copied what was assigned to it.
+    world.nodes.values_mut().for_each(|node| node.hold = true);
+    world.send(key("c"), key("a"), ConsensusMessage::RequestChange(adding("c", 2)));
+    world.run(5_000);
+    assert_eq!(world.member_ids("c"), sorted(&["a", "b", "c"]));
+}
+
+#[test]
 fn nobody_decides_without_members_whom_the_others_do_not_miss() {
     let mut world = World::with_members(4, &["a", "b", "c", "d", "e"]);
     let gone = vec![(key("c"), Boot(1)), (key("d"), Boot(1)), (key("e"), Boot(1))];

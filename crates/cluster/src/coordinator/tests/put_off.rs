@@ -70,11 +70,13 @@ fn a_read_over_its_allowance_comes_back_as_its_client_made_it() {
 fn a_node_that_refuses_what_was_allowed_is_not_believed() {
     let mut bench = Bench::with_replication(2, alone());
     let key = bench.key_of(bench.others[0]);
-    for command in [get(), limited(1000), set(b"v")] {
+    let refused = "QuorumNotReached";
+    for (command, ending) in [(get(), refused), (limited(1000), refused), (set(b"v"), "Uncertain")]
+    {
         let asked = forwarded(&bench.ask(1, 0, &key, command));
         let over = Response::OverAllowance { value_bytes: 1000, request: &[] };
         let said = answer(&mut bench, asked, &over);
-        assert_eq!((said.answers(), said.put_off.len()), (vec!["Uncertain"], 0));
+        assert_eq!((said.answers(), said.put_off.len()), (vec![ending], 0));
     }
     assert_eq!(bench.coordinator.counters().malformed, 3);
 }

@@ -1,10 +1,10 @@
-//! Datagrams of strangers, and of members that lie.
+//! Datagrams of outsiders, and of members that lie.
 
 use super::super::update_filter::Gossip;
 use super::*;
 use ringlane_types::wire::Writer;
 
-/// What a stranger without the key, or without need of one, can write.
+/// What an outsider without the key, or without need of one, can write.
 struct Forger {
     head: Vec<u8>,
 }
@@ -195,8 +195,8 @@ fn third_parties_are_not_called_because_a_member_names_them() {
     assert!(probes <= 64 && sent < 64 * 400, "{probes} probes, {sent} bytes in a moment");
     world.recorded.clear();
     world.run(Duration::from_secs(15));
-    let strangers = world.recorded.iter().filter(|(_, to, _)| to.port() == 80).count();
-    assert_eq!(strangers, 0, "and nothing later");
+    let outsiders = world.recorded.iter().filter(|(_, to, _)| to.port() == 80).count();
+    assert_eq!(outsiders, 0, "and nothing later");
     assert!(world.nodes[&address(1)].membership.members().len() < 10);
 }
 
@@ -237,8 +237,8 @@ fn links_are_for_living_members_that_receive_at_their_address() {
     assert!(!admits(&world, Boot(two.boot.0 + 1), pass));
     let three = world.nodes[&address(3)].membership.pass_to(address(1));
     assert!(!admits(&world, two.boot, three), "another member's");
-    let stranger = NodeKey::of("stranger");
-    assert!(!world.nodes[&address(1)].membership.admits_link(stranger, Boot(1), pass));
+    let outsider = NodeKey::of("outsider");
+    assert!(!world.nodes[&address(1)].membership.admits_link(outsider, Boot(1), pass));
     world.crash(2);
     world.run(Duration::from_secs(15));
     assert!(!admits(&world, two.boot, pass), "it is dead");

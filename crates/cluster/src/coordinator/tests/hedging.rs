@@ -1,0 +1,129 @@
+//! Reads of which an answer is late.
+
+use super::*;
+use crate::hedge_delay::{HEDGE_AFTER_MAX, HEDGE_AFTER_MIN};
+
+/// Three nodes with two copies of each key, one of which answers a read; and a key that is not here.
+fn elsewhere() -> (Bench, String) {
+    let bench = Bench::with_replication(3, Replication::new(2, 1, 1).expect("valid"));
+    let (ring, me) = (bench.view.ring(), bench.me);
+    let is_elsewhere = |key: &String| !bench.view.holds(me, Boot(1), ring.point_of(key.as_bytes()));
+    let key = (0..).map(|number: u32| format!("key{number}")).find(is_elsewhere).expect("one");
+    (bench, key)
+}
+
+/// The nodes that have `key`, in the order in which they are asked.
+fn replicas(bench: &Bench, key: &str) -> [NodeKey; 2] {
+    let members = bench.coordinator.topology.members(bench.coordinator.point_of(key.as_bytes()));
+    [members[0].0, members[1].0]
+}
+
+/// The operations for which somebody is asked.
+fn asked(said: &Said) -> Vec<OperationId> {
+    let operation = |message| match Message::read(message) {
+        Ok(Message::Forward(Forward { operation, .. }) | Message::Read { operation, .. }) => {
+            operation
+        }
+        other => panic!("{other:?}"),
+    };
+    let messages = Messages::new(&said.messages).flatten();
+    messages.filter(|message| !NodeMessage::is_one(message)).map(operation).collect()
+}
+
+/// Time passes until an answer is late.
+fn wait(bench: &mut Bench) -> Said {
+    bench.now = bench.now.after(HEDGE_AFTER_MIN);
+    bench.with(|coordinator, turn| coordinator.tick(turn))
+}
+
+fn reply(
+    bench: &mut Bench,
+    from: NodeKey,
+    operation: OperationId,
+    outcome: ForwardOutcome,
+) -> Said {
+    let mut response = vec![0; codec::encoded_response_bytes(&Response::Miss)];
+    codec::encode_response(&Response::Miss, &mut response);
+    let response = if outcome == ForwardOutcome::Answered { &response[..] } else { b"" };
+    let version = Version::NONE;
+    bench.hear_from(from, &Message::ForwardReply { operation, outcome, version, response })
+}
+
+#[test]
+fn a_late_read_is_sent_to_another_replica_and_the_first_answer_counts() {
+    for first_to_answer in 0..2 {
+        let (mut bench, key) = elsewhere();
+        let replicas = replicas(&bench, &key);
+        let operation = asked(&bench.ask(1, 0, &key, get()))[0];
+        assert_eq!(asked(&wait(&mut bench)), [operation], "the second one");
+        assert!(asked(&wait(&mut bench)).is_empty(), "no third one");
+        let answered = ForwardOutcome::Answered;
+        let said = reply(&mut bench, replicas[first_to_answer], operation, answered);
+        assert_eq!(said.answers(), ["Miss"]);
+        let said = reply(&mut bench, replicas[1 - first_to_answer], operation, answered);
+        assert!(said.answers.is_empty() && bench.coordinator.operations() == 0);
+    }
+}
+
+#[test]
+fn a_silent_node_is_asked_last_until_it_is_heard_of() {
+    let (mut bench, key) = elsewhere();
+    let [silent, other] = replicas(&bench, &key);
+    let answers_first = |bench: &mut Bench, node| {
+        let operation = asked(&bench.ask(1, 0, &key, get()))[0];
+        let from_it = reply(bench, node, operation, ForwardOutcome::Answered);
+        reply(bench, silent, operation, ForwardOutcome::Answered);
+        !from_it.answers.is_empty()
+    };
+    assert!(!answers_first(&mut bench, other));
+    bench.ask(2, 0, &key, get());
+    wait(&mut bench);
+    assert!(answers_first(&mut bench, other));
+    let peer = Peer { node: silent, core: 0 };
+    bench.with(|coordinator, turn| coordinator.heard(peer, false, turn.now));
+    assert!(!answers_first(&mut bench, other));
+}
+
+#[test]
+fn a_read_ends_without_a_quorum_only_when_two_nodes_say_so() {
+    for is_late in [false, true] {
+        let (mut bench, key) = elsewhere();
+        let replicas = replicas(&bench, &key);
+        let operation = asked(&bench.ask(1, 0, &key, get()))[0];
+        if is_late {
+            assert_eq!(asked(&wait(&mut bench)), [operation]);
+        }
+        let short = ForwardOutcome::QuorumNotReached { needed: 1, reached: 0 };
+        let said = reply(&mut bench, replicas[0], operation, short);
+        assert_eq!((said.answers.len(), asked(&said).len()), (0, usize::from(!is_late)));
+        let said = reply(&mut bench, replicas[1], operation, short);
+        assert_eq!(said.answers(), ["QuorumNotReached"]);
+    }
+}
+
+#[test]
+fn a_read_that_is_never_answered_has_no_uncertain_outcome() {
+    for (command, ending) in [(get(), "QuorumNotReached"), (set(b"v"), "Uncertain")] {
+        let (mut bench, key) = elsewhere();
+        bench.ask(1, 0, &key, command);
+        bench.now = NOW.after(RetentionTimes::default().operation);
+        let said = bench.with(|coordinator, turn| coordinator.tick(turn));
+        assert_eq!(said.answers(), [ending]);
+    }
+}
+
+#[test]
+fn a_write_is_sent_once() {
+    let (mut bench, key) = elsewhere();
+    assert_eq!(asked(&bench.ask(1, 0, &key, set(b"v"))).len(), 1);
+    bench.now = NOW.after(4 * HEDGE_AFTER_MAX);
+    assert!(asked(&bench.with(|coordinator, turn| coordinator.tick(turn))).is_empty());
+}
+
+#[test]
+fn a_quorum_does_not_wait_for_a_late_replica() {
+    let mut bench = Bench::with_replication(4, Replication::new(4, 3, 2).expect("valid"));
+    let key = bench.own_key();
+    assert_eq!(asked(&bench.ask(1, 0, &key, get())).len(), 1, "one beside this node");
+    assert_eq!(asked(&wait(&mut bench)).len(), 1, "one more, and not all others");
+}

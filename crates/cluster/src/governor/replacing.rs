@@ -1,0 +1,40 @@
+//! Members that have been dead for a while: others make their copies again and hold their keys.
+//!
+//! Such a member stays on the roster, where it has a vote and is waited for, but without weight
+//! ([`RosterChange::Replace`]). When it returns it requests its weight, as any node requests its
+//! membership. Refused: to remove it. The rest could then take decisions without a node that is
+//! merely cut off, and so could that node without them.
+
+use super::Governor;
+use crate::roster::{RosterChange, RosterMember};
+use ringlane_types::time::Instant;
+
+impl Governor {
+    /// The members that have been dead for so long that their copies are to be made again, as long
+    /// as there are enough others to hold them.
+    pub(super) fn replacements(&self, now: Instant) -> Vec<RosterChange> {
+        let (Some(replace_after), Some(roster)) = (self.settings.replace_after, self.roster())
+        else {
+            return Vec::new();
+        };
+        let replication = self.settings.replication;
+        let me = self.identity().key;
+        let is_dead = |member: &&RosterMember| {
+            let known = self.known.get(&member.key);
+            member.key != me && known.is_none_or(|known| !known.alive)
+        };
+        let placed = || roster.members().iter().filter(|member| !member.is_replaced());
+        let alive = placed().count() - placed().filter(is_dead).count();
+        if !replication.replaces_dead() || alive < replication.replicas() as usize {
+            return Vec::new();
+        }
+        let is_due = |member: &&RosterMember| {
+            let known = self.known.get(&member.key);
+            known.is_some_and(|known| now.since(known.since) >= replace_after)
+        };
+        let replaced = placed().filter(is_dead).filter(is_due);
+        replaced
+            .map(|member| RosterChange::Replace { key: member.key, boot: member.boot })
+            .collect()
+    }
+}

@@ -1,0 +1,168 @@
+//! What an operator may want of the members, and when it costs items.
+//!
+//! A governor refuses what could lose acknowledged writes or leave too few nodes for requests. The operator
+//! may know better, and force it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{Governor, GovernorEffect, Known};
+use crate::identity::{Identity, NodeKey};
+use crate::keys::Keyring;
+use crate::roster::{Roster, RosterMember};
+use ringlane_types::time::Instant;
+
+/// Why a change of the members is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SteeringRefusal {
+    /// This node belongs to no cluster.
+    NoCluster,
+    /// The roster has no node with this id.
+    NotAMember,
+    /// A node that is to be forgotten is alive.
+    IsAlive,
+    /// Items may be lost with the node.
+    MayHoldOnlyCopies,
+    /// Not even half of the members are alive.
+    NoMajority {
+        /// The living.
+        alive: usize,
+        /// All.
+        members: usize,
+    },
+    /// Nobody would be left to take over the items.
+    IsLast,
+    /// Requests would fail.
+    TooFewLeft {
+        /// Members that would be left alive.
+        left: usize,
+        /// Replicas that a request needs.
+        needed: usize,
+    },
+    /// A node that leaves waits until every other member has its items, and this one is dead.
+    WaitsFor(Arc<str>),
+}
+
+impl SteeringRefusal {
+    /// Whether the operator may insist.
+    pub fn yields_to_force(&self) -> bool {
+        !matches!(
+            self,
+            SteeringRefusal::NoCluster | SteeringRefusal::NotAMember | SteeringRefusal::IsAlive
+        )
+    }
+}
+
+impl fmt::Display for SteeringRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SteeringRefusal::NoCluster => f.write_str("the node that was asked has no cluster yet"),
+            SteeringRefusal::NotAMember => f.write_str("it is not a member of the cluster"),
+            SteeringRefusal::IsAlive => f.write_str("it is alive: drain it instead"),
+            SteeringRefusal::MayHoldOnlyCopies => f.write_str(
+                "it may hold the only copy of some items, which are lost unless it returns first",
+            ),
+            SteeringRefusal::NoMajority { alive, members } => write!(
+                f,
+                "only {alive} of {members} members are alive: if the others are merely cut off, they go on \
+                 as a second cluster, and the writes of one of the two are lost"
+            ),
+            SteeringRefusal::IsLast => {
+                f.write_str("no other member is alive to take its items, which would be lost")
+            }
+            SteeringRefusal::TooFewLeft { left, needed } => {
+                write!(f, "requests need {needed} nodes, and {left} would be left")
+            }
+            SteeringRefusal::WaitsFor(id) => write!(
+                f,
+                "it would have to wait until {id}, which is dead, has its items: forget {id} first"
+            ),
+        }
+    }
+}
+
+impl Governor {
+    /// Changes the keys of a cluster that has one.
+    pub fn set_keys(&mut self, keys: Keyring) {
+        self.membership.set_keys(&keys);
+        self.settings.membership.key = Some(keys);
+    }
+
+    /// The member with this id, if it can be forgotten now rather than when it has been dead for long.
+    ///
+    /// # Errors
+    /// Why not. `is_forced` overrules what the operator may judge.
+    pub fn forgettable(&self, id: &str, is_forced: bool) -> Result<NodeKey, SteeringRefusal> {
+        let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
+        let key = NodeKey::of(id);
+        let member = roster.member(key).ok_or(SteeringRefusal::NotAMember)?;
+        if self.is_alive(member) {
+            return Err(SteeringRefusal::IsAlive);
+        }
+        let dead = self.dead_members(roster);
+        let (members, replication) = (roster.members().len(), self.settings.replication);
+        let alive = members - dead.len();
+        // Once others have made its copies again, nothing is lost with it.
+        let is_needed = |member: &RosterMember| !(member.is_replaced() && self.is_rebalanced());
+        let holders = dead.iter().filter(|member| is_needed(member)).count();
+        let copies = match replication.is_strict() {
+            true => replication.write_quorum(),
+            false => replication.replicas(),
+        };
+        if is_forced {
+            Ok(key)
+        } else if alive <= members / 2 {
+            Err(SteeringRefusal::NoMajority { alive, members })
+        } else if is_needed(member) && holders >= usize::from(copies) {
+            Err(SteeringRefusal::MayHoldOnlyCopies)
+        } else {
+            Ok(key)
+        }
+    }
+
+    /// Whether this node can leave without a loss.
+    ///
+    /// # Errors
+    /// Why not.
+    pub fn check_drain(&self) -> Result<(), SteeringRefusal> {
+        let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
+        let (dead, replication) = (self.dead_members(roster), self.settings.replication);
+        let left = roster.members().len() - dead.len() - usize::from(self.is_in_roster());
+        let needed = usize::from(replication.write_quorum().max(replication.read_quorum()));
+        if left == 0 {
+            Err(SteeringRefusal::IsLast)
+        } else if left < needed {
+            Err(SteeringRefusal::TooFewLeft { left, needed })
+        } else if let Some(member) = dead.first() {
+            Err(SteeringRefusal::WaitsFor(member.id.clone()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Treats a dead member as one that has been dead for long.
+    pub(super) fn forget(
+        &mut self,
+        node: NodeKey,
+        now: Instant,
+        effects: &mut Vec<GovernorEffect>,
+    ) {
+        let Some(member) = self.roster().and_then(|roster| roster.member(node)) else { return };
+        if self.is_alive(member) {
+            return;
+        }
+        // After a restart this node may never have heard of it.
+        let identity = Identity::new(&member.id, member.boot, member.gossip, member.link);
+        self.remember(node, Known { identity, alive: false, since: Instant::default() });
+        self.round(now, effects);
+    }
+
+    fn is_alive(&self, member: &RosterMember) -> bool {
+        member.key == self.identity().key
+            || self.known.get(&member.key).is_some_and(|known| known.alive)
+    }
+
+    fn dead_members<'r>(&self, roster: &'r Roster) -> Vec<&'r RosterMember> {
+        roster.members().iter().filter(|member| !self.is_alive(member)).collect()
+    }
+}

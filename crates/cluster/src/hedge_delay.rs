@@ -1,0 +1,75 @@
+//! How late an answer has to be before a read is sent to another replica as well.
+//!
+//! The delay of a node follows its own answers: it is the shortest of a few within which 49 of 50
+//! come. Answers in time cost nothing here, since the circuit breaker counts them anyway. Refused: a
+//! histogram of latencies, which every answer would have to update.
+
+use std::time::Duration;
+
+use ringlane_types::time::Instant;
+
+/// The shortest delay: a core that has much to do needs a few milliseconds for its turn.
+pub(crate) const HEDGE_AFTER_MIN: Duration = Duration::from_millis(5);
+/// The longest delay.
+pub(crate) const HEDGE_AFTER_MAX: Duration = Duration::from_millis(40);
+/// One answer in this many may be late.
+const LATE_PART: u32 = 50;
+/// Fewer late answers say nothing.
+const LATE_MIN: u32 = 10;
+
+/// The delay of one node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HedgeDelay {
+    delay: Duration,
+    /// Answers that came later than that, or not yet, in the current window.
+    late: u32,
+    /// When that window began.
+    window: Instant,
+}
+
+impl Default for HedgeDelay {
+    fn default() -> Self {
+        Self { delay: HEDGE_AFTER_MIN, late: 0, window: Instant::default() }
+    }
+}
+
+impl HedgeDelay {
+    /// The delay in the window that began at `window`. Each begins with half of the former delay.
+    pub(crate) fn in_window(&mut self, window: Instant) -> Duration {
+        if window != self.window {
+            let delay = (self.delay / 2).max(HEDGE_AFTER_MIN);
+            *self = Self { delay, late: 0, window };
+        }
+        self.delay
+    }
+
+    /// One more answer of the current window is late, in which `answers` have come so far.
+    pub(crate) fn note_late(&mut self, answers: u32) {
+        self.late += 1;
+        if self.late >= LATE_MIN && self.late > answers / LATE_PART {
+            self.delay = (self.delay * 2).min(HEDGE_AFTER_MAX);
+            self.late = 0;
+        }
+        assert!((HEDGE_AFTER_MIN..=HEDGE_AFTER_MAX).contains(&self.delay));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_grows_with_late_answers_and_shrinks_without() {
+        let window = |number: u64| Instant::from_millis(10_000 * number);
+        let mut delay = HedgeDelay::default();
+        assert_eq!(delay.in_window(window(1)), HEDGE_AFTER_MIN);
+        (0..100).for_each(|_| delay.note_late(10_000));
+        assert_eq!(delay.in_window(window(1)), HEDGE_AFTER_MIN, "one in a hundred");
+        delay = HedgeDelay::default();
+        (0..20).for_each(|_| delay.note_late(400));
+        assert_eq!(delay.in_window(window(0)), 4 * HEDGE_AFTER_MIN, "one in twenty");
+        (0..1000).for_each(|_| delay.note_late(0));
+        assert_eq!(delay.in_window(window(0)), HEDGE_AFTER_MAX);
+        assert_eq!(delay.in_window(window(1)), HEDGE_AFTER_MAX / 2);
+    }
+}
