@@ -76,24 +76,21 @@ impl Engine {
                 self.confirm(session, form, kind, Some(name), out);
             }
             ChannelCommand::UnsubscribeAll(kind) => {
-                let mut any = false;
-                while let Some(id) = session.subscriber
-                    && let Some(name) = self.pubsub.any_name(id, kind)
-                {
-                    if session.quantum <= 0 || out.is_full() {
-                        return false;
-                    }
-                    session.quantum -= 1;
-                    self.pubsub.unsubscribe(id, kind, &name);
-                    self.confirm(session, form, kind, Some(&name), out);
-                    any = true;
+                if !self.unsubscribe_all(session, form, kind, out) {
+                    return false;
                 }
-                if !any {
-                    self.confirm(session, form, kind, None, out);
+            }
+            ChannelCommand::Track(tracking) => {
+                let answer = self.choose_tracking(session, &tracking, outbox.asker(0));
+                if form.is_answered() {
+                    self.answer(&mut session.pipeline, out, |out| out.bytes(answer));
                 }
             }
             ChannelCommand::Forget => {
                 self.forget_subscriber(session);
+                if let Decoder::Resp(decoder) = &mut session.decoder {
+                    decoder.reset();
+                }
                 self.answer(&mut session.pipeline, out, |out| out.bytes(b"+RESET\r\n"));
             }
         }
@@ -102,9 +99,35 @@ impl Engine {
             let has = |id| ChannelKind::ALL.iter().any(|kind| pubsub.count(id, *kind) > 0);
             let has_subscribed = session.subscriber.is_some_and(has);
             decoder.note_subscriptions(has_subscribed);
-            if !has_subscribed {
+            if !has_subscribed && !self.is_tracking(session) {
                 self.forget_subscriber(session);
             }
+        }
+        true
+    }
+
+    /// Ends all subscriptions of a kind, each with a confirmation. False if that goes on in a later turn.
+    fn unsubscribe_all(
+        &mut self,
+        session: &mut Session,
+        form: RespForm,
+        kind: ChannelKind,
+        out: &mut impl BoundedOutput,
+    ) -> bool {
+        let mut any = false;
+        while let Some(id) = session.subscriber
+            && let Some(name) = self.pubsub.any_name(id, kind)
+        {
+            if session.quantum <= 0 || out.is_full() {
+                return false;
+            }
+            session.quantum -= 1;
+            self.pubsub.unsubscribe(id, kind, &name);
+            self.confirm(session, form, kind, Some(&name), out);
+            any = true;
+        }
+        if !any {
+            self.confirm(session, form, kind, None, out);
         }
         true
     }
@@ -115,6 +138,7 @@ impl Engine {
             self.pubsub.leave(id);
         }
         session.has_messages = false;
+        self.note_adjustments();
     }
 
     fn confirm(
@@ -144,7 +168,7 @@ impl Engine {
         self.pubsub.counters.messages_published += 1;
         let here = self.pubsub.publish(kind, channel, message);
         let work = here / MESSAGES_PER_REQUEST + self.pubsub.pattern_requests();
-        session.quantum = session.quantum.saturating_sub_unsigned(work);
+        session.spend(work);
         // As in Redis, who has subscribed itself gets the message before the answer.
         self.deliver(session, out);
         let slot = slot_of(channel);
@@ -153,7 +177,10 @@ impl Engine {
             .filter(|core| *core != self.config.core && outbox.may_subscribe(*core, slot))
             .collect();
         if others.is_empty() {
-            return self.answer(&mut session.pipeline, out, |out| encode_receivers(here, out));
+            if form.is_answered() {
+                self.answer(&mut session.pipeline, out, |out| encode_receivers(here, out));
+            }
+            return;
         }
         let part = |number| ReplyForm::Resp(form.part_of(number, others.len() + 1));
         let mut receivers = Vec::new();
@@ -175,15 +202,18 @@ impl Engine {
         let Some(id) = session.subscriber else { return };
         let Decoder::Resp(decoder) = &session.decoder else { return };
         let version3 = decoder.is_version3();
-        let is_within_list = decoder.is_within_list() || session.answers_transaction();
+        let must_wait = decoder.is_within_list() || session.is_in_transaction();
         session.has_messages = self.pubsub.has_messages(id);
         while session.has_messages
-            && !is_within_list
+            && !must_wait
             && !out.is_full()
             && session.pipeline.bytes_held() < self.config.pipeline_bytes_max
             && let Some(push) = self.pubsub.next_message(id)
         {
-            self.answer(&mut session.pipeline, out, |out| encode_push(&push, version3, out));
+            // Version 2 has no place for these.
+            if version3 || !ringlane_pubsub::is_invalidation(&push) {
+                self.answer(&mut session.pipeline, out, |out| encode_push(&push, version3, out));
+            }
             session.has_messages = self.pubsub.has_messages(id);
         }
     }
@@ -194,5 +224,6 @@ fn refuse(refused: Refused, out: &mut dyn Output) {
         Refused::NameTooLong => b"-ERR a channel or pattern has 512 bytes at most\r\n".as_slice(),
         Refused::TableFull => b"-ERR too many subscriptions: their memory is used up\r\n",
         Refused::TooManyPatterns => b"-ERR too many different patterns are subscribed to\r\n",
+        Refused::TooComplex => b"-ERR the pattern has more than 64 bytes between its stars\r\n",
     });
 }

@@ -19,6 +19,8 @@ pub(super) const COPIED_BYTES_MAX: u32 = (8 << 10) - 1;
 
 /// Number of keys of this core whose replicas are determined at a time.
 const LOOKED_UP_MAX: u32 = 32;
+/// Work of the shard after which other connections have their turn.
+const WORK_MAX: u32 = 1024;
 
 /// Longest value that is copied if its answer is due but no item may be pinned because slow readers
 /// have too many pinned. A longer one waits for them.
@@ -31,7 +33,7 @@ pub enum Awaited {
     Connection,
     /// Lack of connection memory.
     Room,
-    /// Other cores, which are busy.
+    /// Other cores, which are busy, or the turn of other connections.
     Others,
 }
 
@@ -132,8 +134,7 @@ impl Engine {
             return Awaited::Room;
         }
         let pipeline = &mut session.pipeline;
-        let mut from = 0;
-        let mut left = LOOKED_UP_MAX;
+        let (mut from, mut left, work) = (0, LOOKED_UP_MAX, self.shard.work());
         while let Some(position) = pipeline.next_deferred(from)
             && !out.is_full()
         {
@@ -160,16 +161,17 @@ impl Engine {
                 continue;
             }
             if in_place {
-                if self.transactions.locks.hold(request.hash) {
+                let has_done_much = self.shard.work().wrapping_sub(work) > WORK_MAX;
+                if has_done_much || self.transactions.locks.hold(request.hash) {
                     return Awaited::Others;
                 }
-                let is_modest =
-                    deferred.value_bytes.is_some_and(|bytes| bytes <= COPIED_UNPINNED_BYTES_MAX);
-                if is_read && !is_modest && !self.shard.may_pin() {
+                let value_bytes = deferred.value_bytes;
+                let Some(allowance) = self.allow_here(&mut request, value_bytes, outbox) else {
                     return Awaited::Room;
-                }
-                let (sequence, deferred) = pipeline.undefer(position, Allowed::default(), false);
-                self.perform_deferred(sequence, &deferred, pipeline, now, out);
+                };
+                let limited = allowance.is_limited();
+                let (sequence, deferred) = pipeline.undefer(position, Allowed::default(), limited);
+                self.perform_deferred(sequence, (&deferred, allowance), pipeline, now, out);
                 from = 0;
                 continue;
             }
@@ -225,22 +227,48 @@ impl Engine {
         })
     }
 
+    /// How long the answer to a deferred request may be that this core executes, if there is room for it:
+    /// connection memory for a copy, and none for a value that is sent from its item.
+    fn allow_here(
+        &self,
+        request: &mut Request<'_>,
+        value_bytes: Option<u32>,
+        outbox: &mut impl Outbox,
+    ) -> Option<Allowance> {
+        let is_read = request.operation.allowance().is_some();
+        let is_modest = value_bytes.is_some_and(|bytes| bytes <= COPIED_UNPINNED_BYTES_MAX);
+        if is_read && !is_modest && !self.shard.may_pin() {
+            return None;
+        }
+        if !request.operation.returns_copy() {
+            return Some(Allowance::FULL);
+        }
+        let bytes = value_bytes.unwrap_or_default().max(COPIED_BYTES_MAX);
+        let fits = bytes == COPIED_BYTES_MAX || outbox.reserve(bytes as usize, Claim::Known);
+        fits.then_some(Allowance(bytes))
+    }
+
     /// Executes a deferred request for a key with this node as the sole replica, whose answer is
-    /// due.
+    /// due. It is deferred again if its value has become longer than its allowance.
     fn perform_deferred(
         &mut self,
         sequence: u32,
-        deferred: &Deferred,
+        (deferred, allowance): (&Deferred, Allowance),
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
         let request = codec::decode_request(&deferred.request).expect("encoded by this core");
-        let request = &request.with_allowance(Allowance::FULL);
+        let request = &request.with_allowance(allowance);
         let may_pin = self.shard.may_pin();
         let mut failure = Failure::default();
         self.perform_alone(request, now, |response| {
-            let completion = Completion::Response(response);
+            let completion = Completion::Response(match response {
+                &Response::OverAllowance { value_bytes, .. } => {
+                    &Response::OverAllowance { value_bytes, request: &deferred.request }
+                }
+                response => response,
+            });
             failure = if may_pin {
                 pipeline.complete(sequence, completion, now, out)
             } else {

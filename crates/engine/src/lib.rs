@@ -12,26 +12,23 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrayvec::ArrayVec;
 
 use cluster::PeerOutbox;
 
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_cluster::hot_keys::HotKeySettings;
 use ringlane_protocol::command_stats::{CommandStats, Failure};
 use ringlane_protocol::pipeline::{Claim, Order, Pipeline};
 use ringlane_protocol::{AdminCommand, Answer, Context, Decoder, Output, Reply, Step};
 use ringlane_pubsub::{PubSub, SubscriberId};
 use ringlane_shard::Shard;
-use ringlane_shard::ShardConfig;
 use ringlane_types::channel::Publication;
-use ringlane_types::hash::{HashSecret, KeyHash, core_of};
-use ringlane_types::request::Consistency;
-use ringlane_types::request::{ItemRef, Operation, Request, Response};
-use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::hash::{KeyHash, core_of};
+use ringlane_types::request::{Consistency, Operation, Request, Response};
+use ringlane_types::time::Instant;
 use ringlane_types::users::User;
 
 /// Requests parsed and prefetched together. Enough to hide memory latency, few enough that the
@@ -40,29 +37,38 @@ const BATCH: usize = 24;
 /// Input bytes after which a batch ends, although it is not full: long values may evict as many
 /// small items as they have room for, which is counted after the batch.
 const BATCH_BYTES: usize = 16 << 10;
-/// How many requests an item evicted or moved by a store counts as.
-pub const WORK_WEIGHT: u32 = 2;
 
+mod adjusting;
+mod asked_keys;
+mod authorizing;
 mod channels;
 pub mod cluster;
-mod default_ttl;
+mod config;
 mod defer;
 mod finishing;
+mod function;
 mod login;
+mod output;
 mod perform;
 mod prefixes;
+mod quantum;
 mod serve;
 pub mod store;
 mod streaming;
+mod tracking;
 mod transaction;
 
+pub use asked_keys::AskedKeys;
+pub use authorizing::{Denials, Denied};
 pub use channels::MESSAGES_PER_REQUEST;
-use default_ttl::apply_default_ttl;
+pub use config::EngineConfig;
 pub use defer::Awaited;
 pub use finishing::Finishing;
+pub use output::BoundedOutput;
 pub use perform::Outcome;
 use perform::{CLUSTERED, STANDALONE};
 pub use prefixes::{PREFIX_DELIMITER, PREFIXES_MAX, PrefixCounters};
+pub use quantum::WORK_WEIGHT;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
 pub use transaction::Transaction;
@@ -120,6 +126,10 @@ pub trait Outbox: PeerOutbox {
         true
     }
 
+    /// A value for another core or node, which [`Outbox::admits_value`] has admitted, has wholly arrived and
+    /// is about to leave.
+    fn end_value(&mut self) {}
+
     /// Memory pressure of all connections: the share of each is halved this many times.
     #[inline]
     fn restraint(&self) -> u32 {
@@ -168,6 +178,13 @@ impl Session {
     #[inline]
     pub fn has_subscribed(&self) -> bool {
         self.subscriber.is_some()
+    }
+
+    /// Stops before a step that has to wait.
+    #[cold]
+    fn stop_before<'b>(&mut self, consumed: usize, stop: Stop<'b>) -> Progress<'b> {
+        self.decoder.take_back();
+        Progress { consumed, stop }
     }
 }
 
@@ -222,34 +239,12 @@ pub struct Progress<'b> {
     pub stop: Stop<'b>,
 }
 
-/// Settings of an [`Engine`].
-#[derive(Clone, Debug)]
-pub struct EngineConfig {
-    /// This core's number, below `core_count`.
-    pub core: u32,
-    /// Cores of this node.
-    pub core_count: u32,
-    /// Seed of the public hash, which determines the core of a key; equal on all cores.
-    pub hash_seed: u64,
-    /// Keys of the secret hash, equal on all cores.
-    pub hash_secret: Rc<HashSecret>,
-    /// Settings of the shard.
-    pub shard: ShardConfig,
-    /// TTL of items stored without one.
-    pub default_ttl: Option<Duration>,
-    /// Maximum unanswered requests of one connection.
-    pub pipeline_requests_max: usize,
-    /// Maximum bytes of answers that one connection's pipeline may hold and await in total. The
-    /// answer to its oldest request comes on top.
-    pub pipeline_bytes_max: usize,
-}
-
-/// Requests of this core, by where they were answered.
+/// Requests of this core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Answered by this core's own shard for its own connections.
-    pub local: u64,
-    /// Forwarded to other cores.
+    /// Of its own connections.
+    pub taken: u64,
+    /// Those of them that were forwarded to other cores.
     pub forwarded: u64,
     /// Answered for other cores.
     pub served: u64,
@@ -265,13 +260,22 @@ pub struct Engine {
     pub traffic: Traffic,
     /// Counts of commands.
     pub commands: CommandStats,
+    /// The keys that this core's connections ask for most.
+    pub asked_keys: AskedKeys,
     /// The final stage of every answer.
     pub finishing: Finishing,
+    /// Subscribers are told of changed keys, if there are any.
+    pub tells_events: bool,
     /// Items that may still be evicted or moved to make room for long values. Unlimited at first;
     /// the caller sets it for each turn.
     pub room_budget: u32,
+    /// Requests that users had no right to, for the caller to take.
+    pub denials: Denials,
+    checks_rights: bool,
     config: EngineConfig,
     transactions: Transactions,
+    /// Requests are not performed as they are.
+    has_adjustments: bool,
     /// The additional state in cluster mode.
     cluster_part: Option<Box<cluster::ClusterPart>>,
 }
@@ -287,9 +291,14 @@ impl Engine {
             pubsub: PubSub::default(),
             traffic: Traffic::default(),
             commands: CommandStats::default(),
+            asked_keys: AskedKeys::new(HotKeySettings::default().window, &config.hash_secret),
             finishing: Finishing::default(),
+            tells_events: false,
             room_budget: u32::MAX,
+            denials: Denials::default(),
+            checks_rights: false,
             transactions: Transactions::new(&config.hash_secret),
+            has_adjustments: config.default_ttl.is_some(),
             config,
             cluster_part: None,
         }
@@ -335,14 +344,16 @@ impl Engine {
                 let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
                 return Progress { consumed: at, stop };
             }
+            let begun = at;
             let mut batch = Batch::new();
             let mut beyond = self.parse(session, input, &mut at, room, context, &mut batch);
-            if let Some(ttl) = self.config.default_ttl {
-                apply_default_ttl(&mut batch, &mut beyond, Deadline::at(context.now.after(ttl)));
+            if self.has_adjustments {
+                self.adjust(session, &mut batch, &mut beyond, context.now);
+                self.authorize(session, (&mut batch, &mut beyond), context.now, out, outbox);
             }
             let before = self.shard.work();
             // A step other than a request counts as one, whether there is one or not.
-            let mut taken = batch.len() as u32 + 1;
+            let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
             if self.has_locks() {
                 self.execute_among_locks(&mut batch, session, context.now, out, outbox);
             } else if self.cluster_part.is_none() {
@@ -352,7 +363,8 @@ impl Engine {
                 self.execute_clustered(&mut batch, session, context.now, out, outbox);
             }
             taken += WORK_WEIGHT * self.shard.work().wrapping_sub(before);
-            session.quantum = session.quantum.saturating_sub_unsigned(taken);
+            session.spend(taken);
+            self.asked_keys.note(self.traffic.taken, &batch, context.now);
             match beyond {
                 None => {}
                 Some(Step::Request { .. }) => unreachable!("requests go into the batch"),
@@ -361,6 +373,7 @@ impl Engine {
                 Some(Step::Answer { consumed, answer, skip }) => {
                     at += consumed;
                     if let Answer::Bytes(bytes) = answer {
+                        session.spend(quantum::of_answer(consumed, bytes.len()));
                         let command = &input[at - consumed..at];
                         self.commands.answered(&session.decoder, command, bytes);
                         self.answer(&mut session.pipeline, out, |out| out.bytes(bytes));
@@ -375,22 +388,23 @@ impl Engine {
                         // Messages or answers before its own wait for the client to read.
                         let waits = session.has_messages || out.is_full();
                         let stop = if waits { Stop::HeldBack } else { Stop::QuantumUsed };
-                        return Progress { consumed: at, stop };
+                        return session.stop_before(at, stop);
                     }
                     at += consumed;
                     self.commands.call(&reply.form);
                 }
                 Some(Step::Transaction { consumed, command, reply }) => {
                     if !session.pipeline.is_empty() {
-                        return Progress { consumed: at, stop: Stop::HeldBack };
+                        return session.stop_before(at, Stop::HeldBack);
                     }
                     at += consumed;
+                    session.spend(quantum::of_input(consumed));
                     self.commands.call(&reply.form);
                     self.begin_transaction(session, command, &reply, context, out, outbox);
                 }
                 Some(Step::Admin { consumed, command, reply }) => {
                     if !session.pipeline.is_empty() {
-                        return Progress { consumed: at, stop: Stop::HeldBack };
+                        return session.stop_before(at, Stop::HeldBack);
                     }
                     at += consumed;
                     self.commands.call(&reply.form);
@@ -404,7 +418,7 @@ impl Engine {
                     trailer_bytes,
                 }) => {
                     if session.pipeline.conflicts(Order::of(&request)) {
-                        return Progress { consumed: at, stop: Stop::HeldBack };
+                        return session.stop_before(at, Stop::HeldBack);
                     }
                     at += consumed;
                     self.commands.call(&reply.form);
@@ -484,24 +498,19 @@ impl Engine {
         let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };
         let mut points = points.iter();
         let is_finished = self.finishing.is_idle();
-        // Most are, which costs nothing for each.
-        self.traffic.local += batch.len() as u64;
+        self.traffic.taken += batch.len() as u64;
         for asked in batch {
             let Asked { request, reply, owner } = &*asked;
             let is_own = *owner == self.config.core;
             let point = if IS_CLUSTERED && is_own { points.next() } else { None };
             let is_here = is_own && point.is_none_or(|point| self.is_sole_replica(point));
-            if !is_own {
-                self.traffic.local -= 1;
-                self.traffic.forwarded += 1;
-            }
-            // Computed answers are copied: behind a full output they wait, as long values do elsewhere.
-            let may_write = !matches!(request.operation, Operation::Call(_)) || !out.is_full();
+            self.traffic.forwarded += u64::from(!is_own);
             if is_here
                 && pipeline.is_empty()
                 && self.shard.may_pin()
                 && !reply.form.is_part()
-                && may_write
+                // Long ones are copied only when there is room for them, as those of other cores.
+                && !request.operation.returns_copy()
             {
                 // A read of an item that is here cannot fail.
                 let may_fail = !matches!(request.operation, Operation::Get(_));
@@ -576,19 +585,5 @@ impl Asked<'_> {
     #[inline]
     fn may_take_long(&self) -> bool {
         matches!(&self.request.operation, Operation::Call(call) if call.may_take_long())
-    }
-}
-
-/// An [`Output`] with a limit.
-pub trait BoundedOutput: Output {
-    /// True if the connection should write no more answers until some bytes are sent. One batch of
-    /// answers may exceed the limit.
-    fn is_full(&self) -> bool;
-
-    /// Takes an item whose value was written by reference and that must be pinned before the shard
-    /// is used again, until the output has been sent. `None` for outputs that copy.
-    #[inline]
-    fn next_unpinned(&mut self) -> Option<ItemRef> {
-        None
     }
 }

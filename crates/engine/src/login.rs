@@ -14,8 +14,20 @@ impl Session {
 
     /// Lets the client in as `user`, which it has asked for by a command to be answered in this form.
     pub fn admit(&mut self, user: Arc<User>, form: ReplyForm, client_name: Option<&[u8]>) {
-        self.decoder.admit(form, client_name);
+        self.decoder.admit(user.clone(), form, client_name);
         self.user = Some(user);
+    }
+
+    /// Lets in a client that has proved to be `user` before its first request, as by a certificate.
+    pub fn begin_as(&mut self, user: Arc<User>, protocols: Protocols) {
+        assert!(self.user.is_none() && self.pipeline.is_empty(), "nothing has been asked yet");
+        self.decoder = Decoder::of_user(protocols, user.clone());
+        self.user = Some(user);
+    }
+
+    /// Whether it has logged in, even if it has logged out since.
+    pub fn has_ever_logged_in(&self) -> bool {
+        self.user.is_some()
     }
 
     /// As whom it has logged in.

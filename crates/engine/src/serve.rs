@@ -36,7 +36,7 @@ impl Engine {
         links: &mut (impl PeerOutbox + ?Sized),
         mut answer: impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
     ) -> bool {
-        let has_locks = self.has_locks();
+        let (has_locks, is_followed) = (self.has_locks(), self.shard.is_followed());
         let mut batch = ArrayVec::<(CoreRequest<'b>, Request<'b>), BATCH>::new();
         for asked in requests.take(BATCH) {
             // By far the most common one is assembled where it stays.
@@ -46,6 +46,12 @@ impl Engine {
             } else {
                 let request = codec::decode_request(asked.message);
                 batch.push((asked, request.expect("cores of one process encode requests alike")));
+                // The caller looks at its turn between batches.
+                if let Some((_, Request { operation: Operation::Call(call), .. })) = batch.last()
+                    && call.may_take_long()
+                {
+                    break;
+                }
             }
         }
         self.prefetch(batch.iter().map(|(_, request)| request.hash));
@@ -61,6 +67,7 @@ impl Engine {
                 return true;
             }
             let (mut is_performed, mut goes_on) = (false, true);
+            let noted = if is_followed { self.shard.changes_noted() } else { 0 };
             let placed = (points.next(), request);
             let asker = || asked.asker;
             let outcome = self.perform(asker, asked.consistency, placed, now, links, |response| {
@@ -75,6 +82,9 @@ impl Engine {
             });
             if outcome == Outcome::Pending {
                 goes_on = answer(asked, None);
+            }
+            if is_followed {
+                self.shard.sign_changes(noted, asked.asker.number());
             }
             // Requests answered by other nodes are counted with their answers.
             self.traffic.served += u64::from(is_performed);

@@ -43,7 +43,7 @@ impl<'s> ShardStore<'s> {
     /// A value that could not be staged is passed as a refused body, so that the item removed by
     /// its refusal also gets `version`.
     #[inline]
-    pub fn execute_local(
+    pub(crate) fn execute_local(
         self,
         request: &Request<'_>,
         version: Version,

@@ -258,6 +258,9 @@ impl Engine {
                 return Some(Stop::HeldBack);
             }
             let value = session.take_value();
+            if matches!(value.target, Target::Buffer(_)) {
+                outbox.end_value();
+            }
             self.store_value(session, value, now, out, outbox);
         }
     }
@@ -290,7 +293,7 @@ impl Engine {
         let refused = session.take_value();
         session.upcoming = Upcoming::Refused(refused.missing_bytes() as u64);
         let request = codec::decode_request(&refused.request).expect(OWN);
-        self.traffic.local += 1;
+        self.traffic.taken += 1;
         let mut response = self.shard.refuse_stage(&request, refusal, now);
         self.finishing.finish(&request, &mut response);
         let completion = Completion::Response(&response);
@@ -355,11 +358,11 @@ impl Engine {
         let Operation::Store(store) = &mut request.operation else { unreachable!("{OWN}") };
         store.value = value;
         let owner = self.owner(&request);
+        self.traffic.taken += 1;
         if owner != self.config.core {
             self.traffic.forwarded += 1;
             return outbox.send(owner, sequence, consistency, &request);
         }
-        self.traffic.local += 1;
         let asker = outbox.asker(sequence);
         let placed = (self.point(request.key), &request);
         let mut failure = Failure::default();

@@ -20,7 +20,8 @@
 //! Everything is done in slices, so that long transactions hold up nobody but those who want their keys. A
 //! short one on keys of one core needs no locks: it is one slice.
 //!
-//! RENAME and its like depend on values: `transfer` tells how they travel. `flush` is about FLUSHALL.
+//! RENAME and its like depend on values: `transfer` tells how they travel. `flush` is about FLUSHALL and SWAPDB,
+//! `clustered` about clusters.
 //!
 //! Refused: locking whole cores, which is simpler but lets two transactions never run side by side;
 //! collecting votes from all cores at once, which deadlocks or has to try again.
@@ -28,15 +29,16 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use crate::defer::defer;
-use crate::{Batch, BoundedOutput, Engine, Outbox, Session};
+use crate::{Batch, BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
-use ringlane_types::data::{Data, DataWriter};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Database;
 use ringlane_types::request::{Allowance, Get, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
+mod clustered;
 pub(crate) mod execution;
 mod expected;
 mod flush;
@@ -45,7 +47,7 @@ mod messages;
 mod transfer;
 
 use expected::{growth, part_bytes, returns};
-use flush::Flush;
+use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
 use transfer::Transfer;
@@ -54,8 +56,6 @@ use transfer::Transfer;
 const SLICE: usize = 512;
 /// Bytes of requests and answers up to which that is so.
 const SLICE_BYTES: usize = 256 << 10;
-/// Bytes that count as one request: they are copied.
-const BYTES_PER_REQUEST: usize = 1 << 10;
 /// Bytes that an answer without a value may take.
 const SHORT_ANSWER_BYTES: usize = 64;
 const OWN: &str = "a request, encoded by a core of this process";
@@ -77,8 +77,8 @@ pub struct Transaction {
     is_inspection: bool,
     /// What is done with their values, if anything.
     transfer: Option<Box<Transfer>>,
-    /// It has no requests, but flushes this.
-    flush: Option<Flush>,
+    /// It has no requests, but does this to all keys.
+    on_all_keys: Option<OnAllKeys>,
     verdict: Verdict,
     /// Bytes that its answers may have, and what they are expected to have at most.
     room: usize,
@@ -96,6 +96,8 @@ struct Part {
     /// What the first requests must find; those are not performed.
     watched: Vec<Option<(u64, Deadline)>>,
     requests: Messages,
+    /// Some of them may go through a large collection.
+    may_take_long: bool,
     /// How far its keys are locked, as a position in the requests.
     locked: usize,
     answers: Messages,
@@ -127,6 +129,8 @@ enum Verdict {
     Changed,
     /// Nothing was done: its answers may need so many bytes.
     NeedsRoom(usize),
+    /// Nothing was done: not all of it can be performed here, in a cluster.
+    Elsewhere,
 }
 
 /// Why a transaction stays where it is.
@@ -145,10 +149,12 @@ pub(crate) struct Transactions {
     locking: VecDeque<Box<Transaction>>,
     /// On their way down.
     performing: VecDeque<Box<Transaction>>,
-    /// A flush has passed on its way up: until it comes back nobody takes locks.
+    /// One that has all keys has passed on its way up: until it comes back nobody takes locks.
     is_closed: bool,
     /// When flushes of databases are due. Only the first core has any.
     noted_flushes: BTreeMap<Database, Instant>,
+    /// Databases that have changed places.
+    databases: DatabaseMap,
 }
 
 impl Transactions {
@@ -159,6 +165,7 @@ impl Transactions {
             performing: VecDeque::new(),
             is_closed: false,
             noted_flushes: BTreeMap::new(),
+            databases: DatabaseMap::default(),
         }
     }
 
@@ -186,7 +193,7 @@ impl Transaction {
             number: 0,
             is_inspection,
             transfer: None,
-            flush: None,
+            on_all_keys: None,
             verdict: Verdict::Performed,
             room: 0,
             expected_bytes: 0,
@@ -206,8 +213,10 @@ impl Transaction {
 
     /// Adds a request for core `core`.
     fn push(&mut self, core: u32, request: &Request<'_>) {
-        let bytes = codec::encoded_request_bytes(request);
-        self.part(core).requests.push(bytes, |place| codec::encode_request(request, place));
+        let part = self.part(core);
+        part.requests.push_request(request);
+        part.may_take_long |=
+            matches!(&request.operation, Operation::Call(call) if call.goes_through_elements());
     }
 
     fn part(&mut self, core: u32) -> &mut Part {
@@ -256,7 +265,9 @@ impl Transaction {
 
     /// Whether it fits into one slice of one core, which nobody can interrupt.
     fn is_short(&self) -> bool {
-        self.parts.len() == 1
+        !self.transfer.as_ref().is_some_and(|transfer| transfer.is_comparison())
+            && self.parts.len() == 1
+            && !self.parts[0].may_take_long
             && self.parts[0].requests.count() <= SLICE
             && self.parts[0].requests.bytes() + self.granted <= SLICE_BYTES
     }
@@ -264,6 +275,11 @@ impl Transaction {
     /// Whether it can be performed, as far as is known, and there is room for its answers.
     fn fits(&self) -> bool {
         self.verdict == Verdict::Performed && self.expected_bytes <= self.granted
+    }
+
+    /// Leaves the next step to another turn if this one has no time left.
+    fn pause_if_long(&self, budget: &u32) -> Result<(), Pause> {
+        if *budget == 0 && !self.is_short() { Err(Pause::Turn) } else { Ok(()) }
     }
 
     /// Ends what there is to do for a part on the way up. Returns the core that is due next; the way down
@@ -379,7 +395,8 @@ impl Engine {
         let pipeline = &mut session.pipeline;
         for asked in batch {
             let is_here = asked.owner == self.config.core;
-            *if is_here { &mut self.traffic.local } else { &mut self.traffic.forwarded } += 1;
+            self.traffic.taken += 1;
+            self.traffic.forwarded += u64::from(!is_here);
             if is_here && self.transactions.locks.hold(asked.request.hash) {
                 self.commands.call(&asked.reply.form);
                 defer(&asked.request, &asked.reply, None, pipeline);
@@ -397,8 +414,8 @@ impl Engine {
         budget: &mut u32,
     ) -> Result<u32, Pause> {
         if transaction.phase == Phase::Locking {
-            match transaction.flush {
-                Some(flush) => self.close_for(flush)?,
+            match transaction.on_all_keys {
+                Some(what) => self.close_for(what)?,
                 None => self.lock_part(transaction, now, budget)?,
             }
             transaction.enter(Phase::Reading);
@@ -406,18 +423,30 @@ impl Engine {
         if transaction.phase == Phase::Reading {
             if transaction.transfer.is_some() && transaction.fits() {
                 self.perform_part(transaction, now, budget)?;
+                transaction.pause_if_long(budget)?;
             }
+            transaction.combine(budget)?;
             let core = transaction.climb();
+            let changes = transaction.parts.iter().map(|part| part.changes.bytes());
+            let copied = quantum::of_input(changes.sum());
+            let work = transaction.transfer.as_ref().map_or(0, |transfer| transfer.work);
+            *budget = budget.saturating_sub(work + copied);
             if core != self.config.core {
                 return Ok(core);
             }
         }
         if transaction.phase == Phase::Performing {
-            match (transaction.verdict, &transaction.transfer, transaction.flush) {
-                (Verdict::Performed, _, Some(flush)) => self.perform_flush(flush, now),
+            transaction.pause_if_long(budget)?;
+            let noted = self.shard.changes_noted();
+            match (transaction.verdict, &transaction.transfer, transaction.on_all_keys) {
+                (Verdict::Performed, _, Some(what)) => self.perform_on_all_keys(what),
                 (Verdict::Performed, None, _) => self.perform_part(transaction, now, budget)?,
                 (Verdict::Performed, Some(_), _) => self.make_changes(transaction, now),
                 _ => {}
+            }
+            self.shard.sign_changes(noted, transaction.client.number());
+            if let Some(transfer) = &transaction.transfer {
+                self.shard.name_changes(noted, transfer.event);
             }
             transaction.enter(Phase::Unlocking);
         }
@@ -439,6 +468,10 @@ impl Engine {
         budget: &mut u32,
     ) -> Result<(), Pause> {
         let needs_locks = !transaction.is_short();
+        if !self.may_perform(transaction) {
+            transaction.verdict = Verdict::Elsewhere;
+            return Ok(());
+        }
         let client = transaction.client;
         let part = &mut transaction.parts[transaction.due];
         while let Some((message, next)) = part.requests.at(transaction.position) {
@@ -446,7 +479,7 @@ impl Engine {
                 return Err(Pause::Turn);
             }
             *budget = budget.saturating_sub(1);
-            let mut request = codec::decode_request(message).expect(OWN);
+            let mut request = decoded(message, &self.transactions.databases);
             let locks = &mut self.transactions.locks;
             if !needs_locks && !locks.admit(request.hash, client) {
                 (transaction.position, transaction.number, transaction.expected_bytes) = (0, 0, 0);
@@ -474,7 +507,7 @@ impl Engine {
                     let grown = transaction.growth.get(&request.hash).copied().unwrap_or(0);
                     let most = self.config.shard.item_bytes_max as usize;
                     let value_bytes = (found + grown).min(most);
-                    transaction.expected_bytes += part_bytes(&request.operation, value_bytes);
+                    transaction.expected_bytes += part_bytes(&request.operation, value_bytes, most);
                 }
                 let most = self.config.shard.item_bytes_max as usize;
                 if let Some((bytes, keeps_rest)) = growth(&request.operation, message.len(), most) {
@@ -515,9 +548,10 @@ impl Engine {
             if *number >= watched.len() {
                 let work = self.shard.work();
                 let allowance = Allowance::of(*room);
-                let request = codec::decode_request(message).expect(OWN).with_allowance(allowance);
+                let request = decoded(message, &self.transactions.databases);
+                let request = request.with_allowance(allowance);
                 let before = answers.bytes();
-                let mut answer = |response: &Response<'_>| push_answer(answers, response);
+                let mut answer = |response: &Response<'_>| answers.push_answer(response);
                 if *is_inspection {
                     answer(&self.shard.execute(&request, now));
                 } else {
@@ -525,10 +559,10 @@ impl Engine {
                 }
                 *room = room.saturating_sub(answers.bytes() - before);
                 let traffic = &mut self.traffic;
-                *if is_own { &mut traffic.local } else { &mut traffic.served } += 1;
+                *if is_own { &mut traffic.taken } else { &mut traffic.served } += 1;
                 let work = self.shard.work().wrapping_sub(work);
-                let copied = (message.len() + answers.bytes() - before) / BYTES_PER_REQUEST;
-                *budget = budget.saturating_sub(1 + crate::WORK_WEIGHT * work + copied as u32);
+                let copied = quantum::of_input(message.len() + answers.bytes() - before);
+                *budget = budget.saturating_sub(1 + quantum::WORK_WEIGHT * work + copied);
             }
             (*position, *number) = (next, *number + 1);
         }
@@ -548,7 +582,7 @@ impl Engine {
             }
             *budget -= 1;
             let (message, next) = part.requests.at(transaction.position).expect("it was locked");
-            let request = codec::decode_request(message).expect(OWN);
+            let request = decoded(message, &self.transactions.databases);
             self.transactions.locks.give_back(request.hash, transaction.client);
             transaction.position = next;
         }
@@ -556,17 +590,9 @@ impl Engine {
     }
 }
 
-/// Keeps an answer. One that there is no room for has done nothing, and is an error instead.
-fn push_answer(answers: &mut Messages, response: &Response<'_>) {
-    let mut refusal = Vec::new();
-    let response = match response {
-        Response::OverAllowance { .. } => {
-            let text = "ERR the answers of the transaction have become too long for this one";
-            DataWriter(&mut refusal).error(text);
-            &Response::Data(Data(&refusal))
-        }
-        response => response,
-    };
-    let bytes = codec::encoded_response_bytes(response);
-    answers.push(bytes, |place| codec::encode_response(response, place));
+/// A request of a transaction. It has the database that the client knows: others can change places until the
+/// transaction begins.
+fn decoded<'m>(message: &'m [u8], databases: &DatabaseMap) -> Request<'m> {
+    let request = codec::decode_request(message).expect(OWN);
+    Request { hash: databases.stored_hash(request.hash), ..request }
 }

@@ -11,6 +11,7 @@ use ringlane_cluster::link::Peer;
 use ringlane_engine::cluster::{NoPeers, PeerOutbox};
 use ringlane_engine::{CoreRequest, Engine, EngineConfig, Outbox, Session, Stop, Transaction};
 use ringlane_protocol::pipeline::Completion;
+use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::{AdminCommand, Context, Limits};
 use ringlane_shard::ShardConfig;
 use ringlane_testing::node::{Answers, NOW};
@@ -232,6 +233,13 @@ impl Node {
                 let client = outbox.asker(session.pipeline.reserve(&reply));
                 outbox.transact(0, Transaction::flush(client, databases, None, CORES));
             }
+            Stop::Admin {
+                command: AdminCommand::Resp(RespQuery::SwapDatabases(databases)),
+                reply,
+            } => {
+                let client = outbox.asker(session.pipeline.reserve(&reply));
+                outbox.transact(0, Transaction::swap(client, databases, CORES));
+            }
             stop => assert!(!matches!(stop, Stop::Close | Stop::Admin { .. }), "{stop:?}"),
         }
         pending.drain(..consumed);
@@ -275,7 +283,7 @@ impl Node {
             Mail::Transaction(transaction) if transaction.is_done() => {
                 let ClientRef { connection, sequence, .. } = transaction.client;
                 let Client { session, out, .. } = &mut self.clients[connection as usize];
-                if transaction.is_flush() {
+                if transaction.has_all_keys() {
                     let done = Completion::Custom(&|_, out| out.bytes(b"+OK\r\n"));
                     session.pipeline.complete(sequence, done, NOW, out);
                 } else {

@@ -315,3 +315,50 @@ fn an_answer_without_the_value_travels_without_it() {
         assert!(sent < 1000, "{sent} bytes between nodes");
     }
 }
+
+#[test]
+fn keys_of_one_tag_change_as_one_where_their_only_copy_is() {
+    for (replicas, expected) in [(1, 2), (2, 1)] {
+        let mut pair = Pair::new(Replication::new(replicas, replicas, 1).expect("valid"));
+        let mut ask = |words: &[&str]| {
+            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+            pair.pending = command(&words);
+            for step in 0.. {
+                pair.out.unread = 0;
+                pair.feed();
+                pair.deliver();
+                if pair.is_done() {
+                    break;
+                }
+                assert!(step < 1000, "it is not answered");
+            }
+            String::from_utf8(std::mem::take(&mut pair.out.bytes)).expect("text")
+        };
+        let mut outcomes = std::collections::BTreeSet::new();
+        for tag in 0..32 {
+            let [one, other] = ["one", "other"].map(|name| format!("{{{tag}}}{name}"));
+            ask(&["MULTI"]);
+            ask(&["SET", &one, "5"]);
+            ask(&["INCR", &one]);
+            ask(&["SET", &other, "7"]);
+            let told = ask(&["EXEC"]);
+            let is_performed = told == "*3\r\n+OK\r\n:6\r\n+OK\r\n";
+            assert!(is_performed || told.starts_with("-CROSSSLOT "), "{told}");
+            let found =
+                if is_performed { "*2\r\n$1\r\n6\r\n$1\r\n7\r\n" } else { "*2\r\n$-1\r\n$-1\r\n" };
+            assert_eq!(ask(&["MGET", &one, &other]), found);
+            outcomes.insert(is_performed);
+            // A key that has changed since spoils it, and one that has not does not.
+            for (meanwhile, answer) in [(None, "*1\r\n+OK\r\n"), (Some("8"), "*-1\r\n")] {
+                if is_performed {
+                    assert_eq!(ask(&["WATCH", &one]), "+OK\r\n");
+                    meanwhile.map(|value| ask(&["SET", &one, value]));
+                    ask(&["MULTI"]);
+                    ask(&["SET", &one, "9"]);
+                    assert_eq!(ask(&["EXEC"]), answer);
+                }
+            }
+        }
+        assert_eq!(outcomes.len(), expected, "{replicas} copies: {outcomes:?}");
+    }
+}

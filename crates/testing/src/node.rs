@@ -13,7 +13,7 @@ use ringlane_engine::cluster::{NoPeers, PeerOutbox};
 use ringlane_engine::{
     BoundedOutput, CoreRequest, Engine, EngineConfig, Outbox, Session, Stop, Transaction,
 };
-use ringlane_protocol::pipeline::Completion;
+use ringlane_protocol::pipeline::{Claim, Completion};
 use ringlane_protocol::{AdminAnswer, Context, Limits, Output, encode_admin};
 use ringlane_shard::ShardConfig;
 use ringlane_types::codec;
@@ -71,6 +71,7 @@ struct InTransit {
     messages: VecDeque<(u32, u32, Vec<u8>)>,
     transactions: VecDeque<(u32, Box<Transaction>)>,
     value_bytes_max: usize,
+    answer_bytes_max: usize,
 }
 
 impl PeerOutbox for InTransit {
@@ -96,6 +97,10 @@ impl Outbox for InTransit {
 
     fn admits_value(&mut self, bytes: usize) -> bool {
         bytes <= self.value_bytes_max
+    }
+
+    fn reserve(&mut self, bytes: usize, _: Claim) -> bool {
+        bytes <= self.answer_bytes_max
     }
 }
 
@@ -182,11 +187,17 @@ impl TestNode {
                 messages: VecDeque::new(),
                 transactions: VecDeque::new(),
                 value_bytes_max,
+                answer_bytes_max: usize::MAX,
             },
             limits: settings.limits,
             quantum: settings.quantum,
             turns: 0,
         }
+    }
+
+    /// From now on there is connection memory for answers of so many bytes.
+    pub fn admit_answers(&mut self, bytes_max: usize) {
+        self.in_transit.answer_bytes_max = bytes_max;
     }
 
     /// A turn of the first core: takes pending input as far as it goes. True if it could go on at

@@ -9,7 +9,7 @@ mod run;
 
 pub use run::{run, run_colliding};
 
-use ringlane_functions::{CallContext, Change, Item, Scratch};
+use ringlane_functions::{CallContext, Change, Item, Scratch, new_value};
 use ringlane_shard::counters::Counters;
 use ringlane_types::call::{Call, Function};
 use ringlane_types::request::{
@@ -121,9 +121,13 @@ impl Answer {
             Response::OutOfMemory => Answer::OutOfMemory,
             Response::NotCreated => Answer::NotCreated,
             Response::Data(data) => Answer::Data(data.0.to_vec()),
-            Response::QuorumNotReached { .. } | Response::Uncertain | Response::Busy => {
+            Response::QuorumNotReached { .. }
+            | Response::Uncertain
+            | Response::Busy
+            | Response::Forbidden => {
                 unreachable!("a shard knows of no other replicas")
             }
+            Response::WrongType => unreachable!("the model has strings only"),
             Response::OverAllowance { .. } => unreachable!("the model's reads are not limited"),
         }
     }
@@ -194,7 +198,6 @@ struct Model {
     items: HashMap<Vec<u8>, ModelItem>,
     item_bytes_max: u64,
     counters: Counters,
-    flush_at: Option<Instant>,
     /// What the shard has evicted so far.
     evictions: u64,
     /// Bits of access times that are the policy's.
@@ -210,28 +213,17 @@ impl Model {
             item_bytes_max,
             frequency_mask,
             counters: Counters::default(),
-            flush_at: None,
             evictions: 0,
             is_extended: false,
         }
     }
 
-    fn flush_all(&mut self, at: Instant, now: Instant) {
-        self.run_due_work(now);
-        self.flush_at = Some(at);
-        self.run_due_work(now);
-    }
-
-    fn run_due_work(&mut self, now: Instant) {
-        if self.flush_at.is_some_and(|at| at <= now) {
-            self.flush_at = None;
-            self.items.clear();
-        }
+    fn expire(&mut self, now: Instant) {
         self.items.retain(|_, item| !item.deadline.is_past(now));
     }
 
     fn execute(&mut self, key: &[u8], operation: &Operation<'_>, now: Instant) -> Answer {
-        self.run_due_work(now);
+        self.expire(now);
         let answer = match operation {
             Operation::Get(get) => self.get(key, get, now),
             Operation::Store(store) => self.store(key, store, now),
@@ -412,6 +404,7 @@ impl Model {
         }
         let old = self.items.get(key).cloned();
         let item = old.as_ref().map(|old| Item {
+            value_type: ringlane_types::ValueType::String,
             value: Value::Whole(&old.value),
             flags: old.flags,
             deadline: old.deadline,
@@ -441,7 +434,7 @@ impl Model {
         match change {
             Change::Remove => drop(self.items.remove(key)),
             Change::Replace { flags, deadline } => {
-                let item = self.item(&scratch.value, flags, deadline, None, now);
+                let item = self.item(new_value(call, &scratch), flags, deadline, None, now);
                 self.items.insert(key.to_vec(), item);
                 self.counters.total_items += u64::from(!deadline.is_past(now));
             }

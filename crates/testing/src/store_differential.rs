@@ -356,7 +356,7 @@ impl Pair {
         let mut visible = 0;
         let mut cursor = Default::default();
         let mut look = |key: &[u8]| visible += usize::from(!key.starts_with(FILLER));
-        while self.shard.scan(&mut cursor, 100, now, |hit| look(hit.key)) {}
+        while self.shard.scan(Database::FIRST, &mut cursor, 100, now, |hit| look(hit.key)) {}
         assert_eq!(visible, live.count(), "clients see what lives");
     }
 

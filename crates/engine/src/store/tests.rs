@@ -10,7 +10,7 @@ use ringlane_cluster::store::{Merged, ReplicaStore};
 use ringlane_cluster::version::Version;
 use ringlane_shard::Shard;
 use ringlane_shard::{Eviction, ShardConfig};
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Marks, Operation, Purpose, Request, Response, Store as Write,
     StoreMode, Value, Vivify,
@@ -135,7 +135,10 @@ fn a_deleted_key_is_a_miss_for_every_operation_and_leaves_a_tombstone() {
     let gauges = bench.shard.gauges();
     assert_eq!((gauges.items, gauges.tombstones, gauges.ttl_items), (0, 1, 0));
     let mut cursor = Default::default();
-    while bench.shard.scan(&mut cursor, 100, START, |hit| panic!("{hit:?} is listed")) {}
+    while bench
+        .shard
+        .scan(Database::FIRST, &mut cursor, 100, START, |hit| panic!("{hit:?} is listed"))
+    {}
 }
 
 #[test]

@@ -7,17 +7,21 @@ use std::mem;
 
 mod answers;
 
-use super::transfer::Transfer;
+use super::transfer::{COMPARED_BYTES_MAX, Transfer};
 use super::{Transaction, Verdict};
-use crate::default_ttl::limit_deadline;
-use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming};
+use crate::adjusting::limit_deadline;
+use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming, quantum};
 use ringlane_protocol::pipeline::Claim;
-use ringlane_protocol::resp::{Collected, RespDecoder, RespForm, TransactionCommand, Watched};
-use ringlane_protocol::{Context, Decoder, Reply, ReplyForm, Step};
+use ringlane_protocol::resp::{
+    Collected, RespCommand, RespDecoder, RespForm, TransactionCommand, Watched,
+};
+use ringlane_protocol::{Context, Decoder, Output, Reply, ReplyForm, Step};
 use ringlane_types::call::Arguments;
+use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::request::{Get, Operation, Request, Store};
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::request::{Get, ItemRef, Operation, Request, Store, Value};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Bytes of answers that a transaction may have without asking what it needs.
@@ -122,10 +126,10 @@ impl Session {
         self.pipeline.bytes_reserved() + self.execution().map_or(0, |execution| execution.reserved)
     }
 
-    /// Whether the answer to a transaction is being written: nothing may come between its elements.
-    pub(crate) fn answers_transaction(&self) -> bool {
-        matches!(self.upcoming, Upcoming::InTransaction)
-            || matches!(self.stage(), Some(Stage::Answering(_)))
+    /// Whether a transaction has begun and is not wholly answered. Nothing may come between its elements, nor
+    /// may a client hear that a key has changed before it gets the value that was read after that.
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        matches!(self.upcoming, Upcoming::InTransaction | Upcoming::Transaction(_))
     }
 
     /// Whether a transaction is on its way, and comes back.
@@ -217,23 +221,40 @@ impl Engine {
                 (Purpose::StoreIfNone, pairs.to_vec(), 0, Vec::new())
             }
             TransactionCommand::Transfer(asked) => {
-                let Key { database, bytes } = asked.target;
-                let look = inspection(bytes, database, context);
-                let target = (self.owner(&look), bytes, look.hash);
+                let target = asked.target.map(|Key { database, bytes }| {
+                    let look = inspection(bytes, database, context);
+                    (self.owner(&look), bytes, look.hash)
+                });
                 let ttl = self.config.default_ttl;
                 let deadline =
                     ttl.map_or(Deadline::NEVER, |ttl| Deadline::at(context.now.after(ttl)));
-                transfer = Some(Box::new(Transfer::new(asked.kind, target, deadline)));
+                let event = match form.command {
+                    RespCommand::Rename | RespCommand::RenameNx => KeyEvent::RenameTo,
+                    RespCommand::Move => KeyEvent::MoveTo,
+                    RespCommand::Copy => KeyEvent::CopyTo,
+                    _ => KeyEvent::Set,
+                };
+                transfer = Some(Box::new(Transfer::new((asked.kind, event), target, deadline)));
                 (Purpose::Transfer, asked.sources.0.to_vec(), 0, Vec::new())
             }
         };
-        if self.cluster_part.is_some() {
-            return out
-                .bytes(b"-ERR transactions need a standalone node: nothing was performed\r\n");
+        let mut refuse = |text: &[u8]| {
+            if form.is_answered() {
+                out.bytes(text);
+            }
+        };
+        if self.cluster_part.is_some() && transfer.is_some() {
+            return refuse(b"-ERR this needs a standalone node: nothing was performed\r\n");
         }
         let planned_bytes = PLANNED_TIMES * commands.len();
         if planned_bytes > ROOM_BYTES && !outbox.admits(planned_bytes) {
-            return out.bytes(b"-OOM connection memory is used up: nothing was performed\r\n");
+            return refuse(b"-OOM connection memory is used up: nothing was performed\r\n");
+        }
+        let mut answer_bytes_max = (4 * context.limits.transaction_bytes_max)
+            .max(2 * context.limits.item_bytes_max as usize);
+        if transfer.as_ref().is_some_and(|transfer| transfer.is_comparison()) {
+            // Longer values need not be read: they cannot be compared.
+            answer_bytes_max = answer_bytes_max.min(COMPARED_BYTES_MAX);
         }
         let is_inspection = matches!(purpose, Purpose::Watch | Purpose::Transfer);
         let mut transaction = Transaction::new(outbox.asker(0), is_inspection);
@@ -251,8 +272,7 @@ impl Engine {
             position: 0,
             stage: Stage::Planning(Box::new(transaction)),
             reserved: 0,
-            answer_bytes_max: (4 * context.limits.transaction_bytes_max)
-                .max(2 * context.limits.item_bytes_max as usize),
+            answer_bytes_max,
         }));
     }
 
@@ -288,7 +308,14 @@ impl Engine {
                 }
                 Stage::Away => break Stop::HeldBack,
                 Stage::Answering(_) => {
-                    match self.write_answers(&mut execution, session, context, out, outbox) {
+                    let stop = match execution.form.is_answered() {
+                        true => self.write_answers(&mut execution, session, context, out, outbox),
+                        false => {
+                            let out = &mut Unanswered;
+                            self.write_answers(&mut execution, session, context, out, outbox)
+                        }
+                    };
+                    match stop {
                         Some(stop) => break stop,
                         None => {
                             session.upcoming = Upcoming::Request;
@@ -361,18 +388,20 @@ impl Engine {
 
     /// Decodes what is to be done. False if that goes on in another turn.
     fn plan(
-        &self,
+        &mut self,
         execution: &mut Execution,
         session: &mut Session,
         context: &Context<'_>,
     ) -> bool {
         while session.quantum > 0 {
-            session.quantum -= 1;
+            let before = execution.bytes();
             if !execution.has_conditions {
                 execution.has_conditions = !self.plan_condition(execution, context);
-            } else if !self.plan_command(execution, &mut session.decoder, context) {
+            } else if !self.plan_command(execution, session, context) {
                 return true;
             }
+            let copied = execution.bytes() - before;
+            session.spend(1 + quantum::of_input(copied));
         }
         false
     }
@@ -403,17 +432,21 @@ impl Engine {
 
     /// Adds what the next command does. False if there are no more.
     fn plan_command(
-        &self,
+        &mut self,
         execution: &mut Execution,
-        decoder: &mut Decoder,
+        session: &mut Session,
         context: &Context<'_>,
     ) -> bool {
-        let Execution { purpose, commands, database, position, stage, .. } = execution;
+        let Execution { purpose, form, commands, database, position, stage, .. } = execution;
         let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
         let mut request = if *purpose == Purpose::Execute {
-            match resp(decoder).next_collected(&commands[*position..], context) {
-                Step::Request { consumed, request, .. } => {
+            let decoder = resp(&mut session.decoder);
+            match decoder.next_collected(&commands[*position..], context) {
+                Step::Request { consumed, request, reply, .. } => {
                     *position += consumed;
+                    if form.is_tracked() && reads(&reply) {
+                        self.note_read(session, request.key);
+                    }
                     request
                 }
                 Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => {
@@ -423,7 +456,7 @@ impl Engine {
                 Step::Incomplete => {
                     assert_eq!(*position, commands.len(), "collected as whole commands");
                     // What it chooses holds once it is performed.
-                    resp(decoder).select(*database);
+                    decoder.select(*database);
                     return false;
                 }
                 step => unreachable!("no transaction has {step:?}"),
@@ -434,6 +467,9 @@ impl Engine {
             };
             let mut request = inspection(key, *database, context);
             if *purpose == Purpose::Transfer {
+                if form.is_tracked() {
+                    self.note_read(session, key);
+                }
                 transaction.read_value(self.owner(&request), key, request.hash);
                 return true;
             }
@@ -449,6 +485,26 @@ impl Engine {
         }
         transaction.push(self.owner(&request), &request);
         true
+    }
+}
+
+/// Whether a command only reads.
+fn reads(reply: &Reply<'_>) -> bool {
+    matches!(reply.form, ReplyForm::Resp(form) if form.command.spec().command.access_max == Access::Read)
+}
+
+/// An output for a client that wants no answers.
+struct Unanswered;
+
+impl Output for Unanswered {
+    fn bytes(&mut self, _: &[u8]) {}
+
+    fn value(&mut self, _: &Value<'_>, _: Option<ItemRef>) {}
+}
+
+impl BoundedOutput for Unanswered {
+    fn is_full(&self) -> bool {
+        false
     }
 }
 

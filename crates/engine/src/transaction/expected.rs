@@ -1,14 +1,18 @@
 //! How long the answers of a transaction may be, as far as that is known before it is performed.
 
 use super::SHORT_ANSWER_BYTES;
-use ringlane_types::call::{Function, integer};
+use ringlane_types::ValueType;
+use ringlane_types::call::{Call, Function, integer};
+use ringlane_types::command::Access;
 use ringlane_types::request::{Operation, StoreMode};
 
 /// Whether an answer brings the value, or else a list of numbers.
 pub(super) fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
     match operation {
         Operation::Call(call) => (
-            call.function.returns_value() || call.function == Function::GetRange,
+            call.function.returns_value()
+                || call.function == Function::GetRange
+                || call.function.value_type() != ValueType::String,
             matches!(call.function, Function::BitField | Function::BitFieldRead),
         ),
         other => (other.allowance().is_some(), false),
@@ -16,8 +20,12 @@ pub(super) fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
 }
 
 /// How much of a value of at most `value_bytes` bytes the answer to a read may bring.
-pub(super) fn part_bytes(operation: &Operation<'_>, value_bytes: usize) -> usize {
+/// `most` is the longest value.
+pub(super) fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usize {
     let Operation::Call(call) = operation else { return value_bytes };
+    if call.function.value_type() != ValueType::String {
+        return element_bytes(call, value_bytes).min(most);
+    }
     if call.function != Function::GetRange {
         return value_bytes;
     }
@@ -32,6 +40,25 @@ pub(super) fn part_bytes(operation: &Operation<'_>, value_bytes: usize) -> usize
     }
 }
 
+/// The same of a collection, which may be asked for one element again and again.
+fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
+    use Function::*;
+    /// What an element of no bytes takes in an answer.
+    const EMPTY_BYTES: usize = 6;
+    let times = |count: usize, bytes: usize| count.saturating_mul(bytes + SHORT_ANSWER_BYTES);
+    match (call.function, { call.arguments }.next().and_then(integer)) {
+        (HMGet, _) => times(call.arguments.count(), value_bytes),
+        (SMIsMember | ZMScore, _) => times(call.arguments.count(), 0),
+        (HRandField | SRandMember | ZRandMember, Some(count @ ..0)) => {
+            times(count.unsigned_abs() as usize, value_bytes)
+        }
+        _ if call.has_many_elements() => value_bytes.saturating_mul(EMPTY_BYTES),
+        (HGet | LIndex | LPop | RPop | SPop | ZPopMin | ZPopMax, _) => value_bytes,
+        (HRandField | SRandMember | ZRandMember, _) => value_bytes,
+        _ => 0,
+    }
+}
+
 /// How long an operation, whose message has `bytes` bytes, may make a value, and whether what was there
 /// before stays besides. `None` if no later answer needs more room for it; `most` is the longest value.
 pub(super) fn growth(
@@ -41,6 +68,9 @@ pub(super) fn growth(
 ) -> Option<(usize, bool)> {
     let keeps_rest = match operation {
         Operation::Store(store) => matches!(store.mode, StoreMode::Append | StoreMode::Prepend),
+        Operation::Call(call) if call.function.value_type() != ValueType::String => {
+            return (call.function.access() != Access::Read).then_some((bytes, true));
+        }
         Operation::Call(call) => {
             let at =
                 || { call.arguments }.next().and_then(integer).map_or(0, |at| at.max(0) as usize);
@@ -68,7 +98,7 @@ mod tests {
         let part = |arguments: &[u8]| {
             let (function, arguments) = (Function::GetRange, Arguments(arguments));
             let call = Call { function, arguments, allowance: Allowance::FULL };
-            part_bytes(&Operation::Call(call), 1000)
+            part_bytes(&Operation::Call(call), 1000, usize::MAX)
         };
         assert_eq!(part(b"$1\r\n0\r\n$1\r\n7\r\n"), 8);
         assert_eq!(part(b"$2\r\n-8\r\n$2\r\n-1\r\n"), 8);

@@ -1,11 +1,13 @@
-//! A flush, which is a transaction that has every key of the node.
+//! Transactions that have every key of the node: flushes, and SWAPDB.
 //!
-//! It travels like any other, over all cores. On the way up it waits at each core until no transaction has
+//! Such a one travels like any other, over all cores. On the way up it waits at each core until no transaction has
 //! keys there, and closes the core to further ones; on the way down each core is flushed and opened. So a
-//! transaction is done everywhere before the first core is flushed, or begins at a core that has been.
+//! transaction is done everywhere before the first core is flushed, or begins at a core that has been. The same
+//! holds for databases that change places.
 //!
 //! There is no deadlock, for it passes the cores in the order in which all do. Requests that are no
-//! transactions do not wait for it: they may find one core flushed before another.
+//! transactions do not wait for it: they may find one core flushed before another. Of databases that change places
+//! a client finds all keys where they were, or all where they are: its own core knows.
 //!
 //! A flush that is due later waits at the first core, which then sends it off.
 //!
@@ -15,18 +17,21 @@
 use super::{Pause, Transaction};
 use crate::Engine;
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_types::key::Databases;
+use ringlane_types::DatabaseMap;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
-/// What is flushed.
+/// What is done to all keys.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Flush {
-    databases: Databases,
-    begins: Begins,
+pub(super) enum OnAllKeys {
+    /// Those of these databases become misses.
+    Flush(Databases, Begins),
+    /// Those of two databases change places.
+    Swap([Database; 2]),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Begins {
+pub(super) enum Begins {
     /// At once: the client waits for it.
     Now,
     /// At this time: the client waits until that is noted.
@@ -46,33 +51,44 @@ impl Transaction {
     ) -> Box<Self> {
         let begins = at.map_or(Begins::Now, Begins::At);
         let cores = if at.is_some() { 1 } else { core_count };
-        Self::flush_that(client, Flush { databases, begins }, cores)
+        Self::on_all_keys(client, OnAllKeys::Flush(databases, begins), cores)
     }
 
-    fn flush_that(client: ClientRef, flush: Flush, cores: u32) -> Box<Self> {
+    /// One that exchanges the keys of two databases on the cores below `core_count`. It goes to core 0 first.
+    pub fn swap(client: ClientRef, databases: [Database; 2], core_count: u32) -> Box<Self> {
+        Self::on_all_keys(client, OnAllKeys::Swap(databases), core_count)
+    }
+
+    fn on_all_keys(client: ClientRef, what: OnAllKeys, cores: u32) -> Box<Self> {
         let mut transaction = Box::new(Self::new(client, false));
-        transaction.flush = Some(flush);
+        transaction.on_all_keys = Some(what);
         for core in 0..cores {
             transaction.part(core);
         }
         transaction
     }
 
-    /// Whether it is a flush, whose client awaits nothing but its end.
-    pub fn is_flush(&self) -> bool {
-        self.flush.is_some()
+    /// Whether it has all keys. Its client awaits nothing but its end.
+    pub fn has_all_keys(&self) -> bool {
+        self.on_all_keys.is_some()
     }
 
     /// Whether nobody waits for its end.
     pub(super) fn is_unasked(&self) -> bool {
-        self.flush.is_some_and(|flush| flush.begins == Begins::AsNoted)
+        matches!(self.on_all_keys, Some(OnAllKeys::Flush(_, Begins::AsNoted)))
     }
 }
 
 impl Engine {
+    /// Which databases have changed places.
+    #[inline]
+    pub fn databases(&self) -> &DatabaseMap {
+        &self.transactions.databases
+    }
+
     /// Closes this core to further transactions, once none has keys here.
-    pub(super) fn close_for(&mut self, flush: Flush) -> Result<(), Pause> {
-        if matches!(flush.begins, Begins::At(_)) {
+    pub(super) fn close_for(&mut self, what: OnAllKeys) -> Result<(), Pause> {
+        if matches!(what, OnAllKeys::Flush(_, Begins::At(_))) {
             return Ok(());
         }
         if !self.transactions.locks.are_none() {
@@ -82,16 +98,26 @@ impl Engine {
         Ok(())
     }
 
-    /// Does what a flush has to do here, and opens this core again.
-    pub(super) fn perform_flush(&mut self, flush: Flush, now: Instant) {
+    /// Does what there is to do here to all keys, and opens this core again.
+    pub(super) fn perform_on_all_keys(&mut self, what: OnAllKeys) {
         let noted = &mut self.transactions.noted_flushes;
-        if let Begins::At(at) = flush.begins {
-            return noted.extend(flush.databases.iter().map(|database| (database, at)));
+        match what {
+            OnAllKeys::Flush(databases, Begins::At(at)) => {
+                return noted.extend(databases.iter().map(|database| (database, at)));
+            }
+            OnAllKeys::Flush(databases, begins) => {
+                if begins == Begins::Now {
+                    noted.retain(|database, _| !databases.contains(*database));
+                }
+                self.shard.flush(self.transactions.databases.stored_in(databases));
+            }
+            OnAllKeys::Swap(databases) => {
+                self.transactions.databases.swap(databases);
+                // Every core does this for its own clients, before any of them can read again.
+                self.pubsub.invalidate_all();
+            }
         }
-        if flush.begins == Begins::Now {
-            noted.retain(|database, _| !flush.databases.contains(*database));
-        }
-        self.shard.flush(flush.databases, now, now);
+        self.note_adjustments();
         self.transactions.is_closed = false;
     }
 
@@ -104,10 +130,10 @@ impl Engine {
             !is_due
         });
         if due != Databases::NONE {
-            let flush = Flush { databases: due, begins: Begins::AsNoted };
+            let flush = OnAllKeys::Flush(due, Begins::AsNoted);
             let nobody = ClientRef::default();
             let cores = self.config.core_count;
-            self.transactions.locking.push_back(Transaction::flush_that(nobody, flush, cores));
+            self.transactions.locking.push_back(Transaction::on_all_keys(nobody, flush, cores));
         }
     }
 }

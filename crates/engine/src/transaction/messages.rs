@@ -1,5 +1,9 @@
 //! Messages as the codec writes them, back to back.
 
+use ringlane_types::codec;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::request::{Request, Response};
+
 /// A list that is read from its beginning.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
@@ -17,9 +21,25 @@ impl Messages {
         self.count += 1;
     }
 
-    /// Appends a message as it is.
-    pub(super) fn push_message(&mut self, message: &[u8]) {
-        self.push(message.len(), |place| place.copy_from_slice(message));
+    /// Appends a request.
+    pub(super) fn push_request(&mut self, request: &Request<'_>) {
+        let bytes = codec::encoded_request_bytes(request);
+        self.push(bytes, |place| codec::encode_request(request, place));
+    }
+
+    /// Appends an answer. One that there is no room for has done nothing, and is an error instead.
+    pub(super) fn push_answer(&mut self, response: &Response<'_>) {
+        let mut refusal = Vec::new();
+        let response = match response {
+            Response::OverAllowance { .. } => {
+                let text = "ERR the answers of the transaction have become too long for this one";
+                DataWriter(&mut refusal).error(text);
+                &Response::Data(Data(&refusal))
+            }
+            response => response,
+        };
+        let bytes = codec::encoded_response_bytes(response);
+        self.push(bytes, |place| codec::encode_response(response, place));
     }
 
     /// The message at `position`, 0 being the first one's, and the position of the next.

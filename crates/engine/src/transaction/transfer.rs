@@ -1,34 +1,55 @@
-//! Transactions that store what comes of the values of some keys under another one: RENAME, COPY, BITOP.
+//! Transactions that store what comes of the values of some keys under another one: RENAME, COPY, BITOP. LCS
+//! returns it instead.
 //!
 //! The values are read on the way up, when their keys are locked. At the top it is known what there is to
 //! store, and on the way down that is done. The core that stores comes first: if it has no memory, nothing
 //! is removed.
 
+use std::mem;
+
 use super::messages::Messages;
-use super::{OWN, Transaction};
-use crate::Engine;
-use crate::defer::encoded;
-use ringlane_functions::combine_bits;
+use super::{OWN, Part, Pause, SHORT_ANSWER_BYTES, Transaction, decoded};
+use crate::{Engine, quantum};
+use ringlane_functions::{
+    COMMON_STEPS_MAX, COMMON_TOO_LONG, combine_bits, common_steps, common_subsequence,
+};
 use ringlane_protocol::resp::{TransferKind, TransferOutcome};
+use ringlane_types::call::{Arguments, Call, CommonForm, Function};
 use ringlane_types::codec;
+use ringlane_types::data::{Data, DataItem, DataWriter};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Body, Delete, Get, Hit, Operation, Request, Response, Store};
+use ringlane_types::key::KEY_BYTES_MAX;
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::request::{Body, Delete, Get, Hit, Operation, Request, Response, Store, Value};
 use ringlane_types::time::{Deadline, Instant};
+
+const TARGET: &str = "what is stored has a target";
+/// Most bytes of answers that a comparison needs: longer values are not compared.
+pub(super) const COMPARED_BYTES_MAX: usize =
+    COMMON_STEPS_MAX + 2 * (KEY_BYTES_MAX + SHORT_ANSWER_BYTES);
+/// Steps of a comparison that count as one request.
+const STEPS_PER_REQUEST: usize = 128;
 
 /// What a transaction does with the values that it has read.
 #[derive(Debug)]
 pub(super) struct Transfer {
     kind: TransferKind,
-    target: Target,
+    /// What clients are told of the target.
+    pub(super) event: KeyEvent,
+    target: Option<Target>,
     /// When it expires if it is a new value.
     deadline: Deadline,
     /// The cores whose answers are the values, in order.
     sources: Vec<u32>,
+    /// What BITOP has made of the first of them, and how many these are.
+    combined: (Option<Vec<u8>>, usize),
     /// The target is looked at, behind all sources.
     is_planned: bool,
     outcome: TransferOutcome,
-    /// The answer to a store that has failed, encoded.
-    failure: Option<Vec<u8>>,
+    /// What answers it instead, encoded: a store that has failed, or what is stored nowhere.
+    response: Option<Vec<u8>>,
+    /// What was computed counts as so many requests.
+    pub(super) work: u32,
 }
 
 /// The key under which something is stored.
@@ -42,25 +63,55 @@ struct Target {
 impl Transfer {
     /// One to this key of core `core`, without any source yet.
     pub(super) fn new(
-        kind: TransferKind,
-        (core, key, hash): (u32, &[u8], KeyHash),
+        (kind, event): (TransferKind, KeyEvent),
+        target: Option<(u32, &[u8], KeyHash)>,
         deadline: Deadline,
     ) -> Self {
         Self {
             kind,
-            target: Target { core, key: key.into(), hash },
+            event,
+            target: target.map(|(core, key, hash)| Target { core, key: key.into(), hash }),
             deadline,
             sources: Vec::new(),
+            combined: (None, 0),
             is_planned: false,
             outcome: TransferOutcome::NoSource,
-            failure: None,
+            response: None,
+            work: 0,
         }
     }
 
-    /// What has come of it, or the answer to a store that has failed.
+    /// What has come of it, or the response that answers it instead.
     pub(super) fn outcome(&self) -> Result<TransferOutcome, Response<'_>> {
-        let failure = self.failure.as_deref();
-        failure.map_or(Ok(self.outcome), |it| Err(codec::decode_response(it).expect(OWN)))
+        let response = self.response.as_deref();
+        response.map_or(Ok(self.outcome), |it| Err(codec::decode_response(it).expect(OWN)))
+    }
+
+    fn compare(&mut self, form: CommonForm, values: &[Vec<u8>]) {
+        const NO_STRINGS: &[u8] = b"-ERR The specified keys must contain string values\r\n";
+        let [first, second] = values else {
+            return self.respond(&Response::Data(Data(NO_STRINGS)));
+        };
+        let steps = common_steps(first.len(), second.len());
+        let mut answer = Vec::new();
+        if steps > COMMON_STEPS_MAX {
+            DataWriter(&mut answer).error(COMMON_TOO_LONG);
+        } else {
+            common_subsequence(form, [first, second], &mut DataWriter(&mut answer));
+            self.work = (steps / STEPS_PER_REQUEST) as u32;
+        }
+        self.respond(&Response::Data(Data(&answer)));
+    }
+
+    fn respond(&mut self, response: &Response<'_>) {
+        let mut encoded = vec![0; codec::encoded_response_bytes(response)];
+        codec::encode_response(response, &mut encoded);
+        self.response = Some(encoded);
+    }
+
+    /// Whether it compares the values, which can take as long as thousands of requests.
+    pub(super) fn is_comparison(&self) -> bool {
+        matches!(self.kind, TransferKind::Common(_))
     }
 }
 
@@ -75,19 +126,55 @@ impl Transaction {
     pub(super) fn read_value(&mut self, core: u32, key: &[u8], hash: KeyHash) {
         let read = Get { omits_value: false, ..Get::INSPECT };
         self.push(core, &Request { key, hash, operation: Operation::Get(read) });
-        self.transfer.as_mut().expect("only these read values").sources.push(core);
+        let transfer = self.transfer.as_mut().expect("only these read values");
+        transfer.sources.push(core);
+        if matches!(transfer.kind, TransferKind::Value { .. }) {
+            // If the value is no string.
+            let copy = Operation::Call(Call::new(Function::CopyOut, Arguments(b"")));
+            self.push(core, &Request { key, hash, operation: copy });
+        }
     }
 
-    /// Adds a look at the target, behind all values. False if that was done.
+    /// Adds a look at the target, behind all values. False if that was done, or there is none.
     pub(super) fn look_at_target(&mut self) -> bool {
         let mut transfer = self.transfer.take().expect("only these have a target");
         let is_new = !std::mem::replace(&mut transfer.is_planned, true);
-        if is_new {
-            let inspection = transfer.target.request(Operation::Get(Get::INSPECT));
-            self.push(transfer.target.core, &inspection);
+        let target = transfer.target.as_ref().filter(|_| is_new);
+        if let Some(target) = target {
+            self.push(target.core, &target.request(Operation::Get(Get::INSPECT)));
+        }
+        let is_added = target.is_some();
+        self.transfer = Some(transfer);
+        is_added
+    }
+
+    /// Combines the values of BITOP, once all are known: one after the other, as there may be many long ones.
+    pub(super) fn combine(&mut self, budget: &mut u32) -> Result<(), Pause> {
+        let are_known = self.due + 1 == self.parts.len() && self.fits();
+        let Some(mut transfer) = self.transfer.take_if(|_| are_known) else { return Ok(()) };
+        let mut outcome = Ok(());
+        while let TransferKind::Bits(operation) = transfer.kind
+            && let Some(&core) = transfer.sources.get(transfer.combined.1)
+        {
+            outcome = self.pause_if_long(budget);
+            if outcome.is_err() {
+                break;
+            }
+            let value = match self.next_answer(core) {
+                Response::Hit(hit) => whole(hit.value),
+                other => {
+                    if matches!(other, Response::WrongType) {
+                        transfer.respond(&other);
+                    }
+                    b""
+                }
+            };
+            combine_bits(operation, &mut transfer.combined.0, value);
+            transfer.combined.1 += 1;
+            *budget = budget.saturating_sub(1 + quantum::of_input(value.len()));
         }
         self.transfer = Some(transfer);
-        is_new
+        outcome
     }
 
     /// Decides what is to be done, now that all values are known. The part of the target is due first.
@@ -97,56 +184,93 @@ impl Transaction {
             TransferKind::Value { moves, replaces } => {
                 self.resolve_value(&mut transfer, moves, replaces);
             }
-            TransferKind::Bits(operation) => {
-                let values = transfer.sources.iter().map(|&core| match self.next_answer(core) {
-                    Response::Hit(hit) => hit.value.to_vec(),
-                    _ => Vec::new(),
-                });
-                let value = combine_bits(operation, &values.collect::<Vec<_>>());
+            TransferKind::Bits(_) => {
+                let value = transfer.combined.0.take().unwrap_or_default();
                 let operation = match value.is_empty() {
                     true => Operation::Delete(Delete::default()),
                     false => stored(&value, 0, transfer.deadline),
                 };
-                let change = encoded(&transfer.target.request(operation));
-                self.part(transfer.target.core).changes.push_message(&change);
+                let target = transfer.target.as_ref().expect(TARGET);
+                self.part(target.core).changes.push_request(&target.request(operation));
                 transfer.outcome = TransferOutcome::Stored(value.len());
             }
+            TransferKind::Common(form) => {
+                let values = self.values(&transfer);
+                transfer.compare(form, &values);
+            }
         }
-        let at = self.parts.iter().position(|part| part.core == transfer.target.core);
-        let part = self.parts.remove(at.expect("the target was looked at"));
-        self.parts.push(part);
+        if let Some(target) = &transfer.target {
+            let at = self.parts.iter().position(|part| part.core == target.core);
+            let part = self.parts.remove(at.expect("the target was looked at"));
+            self.parts.push(part);
+        }
         self.transfer = Some(transfer);
+    }
+
+    /// The values of all sources, or none if one is no string. A missing one is empty.
+    fn values(&mut self, transfer: &Transfer) -> Vec<Vec<u8>> {
+        let mut values = Vec::new();
+        for &core in &transfer.sources {
+            values.push(match self.next_answer(core) {
+                Response::Hit(hit) => hit.value.to_vec(),
+                Response::WrongType => return Vec::new(),
+                _ => Vec::new(),
+            });
+        }
+        values
     }
 
     fn resolve_value(&mut self, transfer: &mut Transfer, moves: bool, replaces: bool) {
         let [source] = transfer.sources[..] else { unreachable!("one value is stored as it is") };
-        let target = &transfer.target;
-        let change = match self.next_answer(source) {
-            Response::Hit(Hit { value, flags, deadline, .. }) => {
-                Some(encoded(&target.request(stored(&value.to_vec(), flags, deadline))))
-            }
-            _ => None,
-        };
+        let target = transfer.target.as_ref().expect(TARGET);
+        let has_value = matches!(self.next_answer(source), Response::Hit(_) | Response::WrongType);
+        // Either of both answers has brought something.
+        let Response::Data(copy) = self.next_answer(source) else { unreachable!("a function") };
+        let copy = copy.0.to_vec();
         let is_taken = matches!(self.next_answer(target.core), Response::Hit(_));
-        let part = self.part(source);
-        let (read, _) = part.requests.at(0).expect("the value was read");
-        let Request { key, hash, .. } = codec::decode_request(read).expect(OWN);
-        let is_same = hash == target.hash && *key == *target.key;
-        let removal =
-            encoded(&Request { key, hash, operation: Operation::Delete(Delete::default()) });
-        transfer.outcome = match change {
-            None => TransferOutcome::NoSource,
-            Some(_) if is_taken && !replaces => TransferOutcome::Taken,
-            Some(change) => {
-                if !is_same {
-                    self.part(target.core).changes.push_message(&change);
-                }
-                if moves && !is_same {
-                    self.part(source).changes.push_message(&removal);
-                }
-                TransferOutcome::Stored(0)
-            }
+        transfer.outcome = match (has_value, is_taken) {
+            (false, _) => TransferOutcome::NoSource,
+            (true, true) if !replaces => TransferOutcome::Taken,
+            _ => TransferOutcome::Stored(0),
         };
+        if !matches!(transfer.outcome, TransferOutcome::Stored(_)) {
+            return;
+        }
+        // The value was asked for first.
+        let Part { requests, answers, .. } = self.part(source);
+        let (asked, _) = requests.at(0).expect("the value was read");
+        let Request { key, hash, .. } = codec::decode_request(asked).expect(OWN);
+        let (key, answers) = (key.to_vec(), mem::take(answers));
+        if hash == target.hash && key[..] == *target.key {
+            return;
+        }
+        let (answer, _) = answers.at(0).expect("it was found");
+        let mut list = Vec::new();
+        let change = match (codec::decode_response(answer).expect(OWN), Data(&copy).next()) {
+            (Response::Hit(Hit { value, flags, deadline, .. }), _) => {
+                stored(whole(value), flags, deadline)
+            }
+            (_, Some(DataItem::Bytes(copy))) => {
+                Arguments::push(&mut list, copy);
+                Operation::Call(Call::new(Function::CopyIn, Arguments(&list)))
+            }
+            _ => return transfer.respond(&Response::Data(Data(&copy))),
+        };
+        let target = transfer.target.as_ref().expect(TARGET);
+        let change = target.request(change);
+        self.part(target.core).changes.push_request(&change);
+        if moves {
+            let operation = Operation::Delete(Delete::default());
+            self.part(source).changes.push_request(&Request { key: &key, hash, operation });
+        }
+    }
+}
+
+/// A value that came as a part of an answer.
+fn whole(value: Value<'_>) -> &[u8] {
+    match value {
+        Value::Whole(bytes) => bytes,
+        Value::Chained(_) => unreachable!("answers are decoded as one piece"),
     }
 }
 
@@ -162,19 +286,17 @@ impl Engine {
         let Transaction { parts, due, transfer, .. } = transaction;
         let transfer = transfer.as_mut().expect("only these have changes");
         for message in Messages::iter(&parts[*due].changes) {
-            if transfer.failure.is_some() {
+            if transfer.response.is_some() {
                 return;
             }
-            let request = codec::decode_request(message).expect(OWN);
+            let request = decoded(message, &self.transactions.databases);
             self.perform_alone(&request, now, |response| {
                 let is_done = matches!(
                     response,
                     Response::Stored { .. } | Response::Deleted | Response::NotFound
                 );
                 if !is_done {
-                    let mut failure = vec![0; codec::encoded_response_bytes(response)];
-                    codec::encode_response(response, &mut failure);
-                    transfer.failure = Some(failure);
+                    transfer.respond(response);
                 }
             });
         }

@@ -1,4 +1,4 @@
-//! Flushes among transactions: each is wholly before a flush, or wholly behind it.
+//! Flushes and exchanges of databases among transactions: each is wholly before one, or wholly behind it.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -103,5 +103,30 @@ fn a_flush_takes_all_of_a_transaction_or_nothing() {
         }
         node.add(flusher(0, 60, Rc::default()));
         node.run();
+    }
+}
+
+/// Exchanges two databases.
+fn swapper(mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
+    move |_| {
+        if rounds == 0 {
+            return Vec::new();
+        }
+        rounds -= 1;
+        vec!["SWAPDB 1 0".to_owned()]
+    }
+}
+
+#[test]
+fn databases_change_places_before_a_transaction_or_behind_it() {
+    for seed in 0..30 {
+        let mut node = Node::new(seed);
+        for name in 0..4 {
+            node.add(writer(name, 3, 60));
+        }
+        node.add(swapper(101));
+        node.add(swapper(100));
+        node.run();
+        assert!(node.engines.iter().all(|engine| !engine.databases().is_identity()));
     }
 }

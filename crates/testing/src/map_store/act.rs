@@ -2,7 +2,7 @@
 
 use ringlane_cluster::record::{Content, Live, Record, RecordBuf};
 use ringlane_cluster::version::Version;
-use ringlane_functions::{CallContext, Change, Item, Scratch, run};
+use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, run};
 use ringlane_types::call::{Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::Data;
@@ -191,6 +191,7 @@ impl Act<'_> {
             return;
         }
         let item = self.live.map(|live| Item {
+            value_type: ringlane_types::ValueType::String,
             value: live.value,
             flags: live.flags,
             deadline: live.deadline,
@@ -202,7 +203,7 @@ impl Act<'_> {
             (Change::Remove, Some(_)) => self.remove(),
             (Change::Expire(deadline), Some(live)) => self.change(Live { deadline, ..live }),
             (Change::Replace { flags, deadline }, _) => {
-                let value = Value::Whole(&scratch.value);
+                let value = Value::Whole(new_value(call, &scratch));
                 self.change(Live { deadline, flags, marks: 0, value });
             }
             (Change::Overwrite { at }, live) => {

@@ -69,9 +69,6 @@ fn run_with(secret: &HashSecret, bytes: &[u8]) {
     pair.finish();
 }
 
-/// Items of a database, and when they are flushed.
-type Left = (HashMap<Vec<u8>, ModelItem>, Option<Instant>);
-
 struct Pair<'a> {
     shard: Shard,
     secret: &'a HashSecret,
@@ -84,8 +81,8 @@ struct Pair<'a> {
     core_count: u64,
     /// The database that everything happens in now.
     database: Database,
-    /// What the others hold, and when that is flushed.
-    others: HashMap<Database, Left>,
+    /// What the others hold.
+    others: HashMap<Database, HashMap<Vec<u8>, ModelItem>>,
     /// Items that are being sent.
     pins: HashMap<ItemRef, pins::Pinned>,
     filler: u32,
@@ -106,13 +103,8 @@ impl Pair<'_> {
                 self.shard.untouched_mut().fill(0);
             }
             24 => {
-                let at = match input.byte() % 4 {
-                    0 => self.now.after(Duration::from_millis(input.short() as u64)),
-                    1 => Instant::from_millis(0),
-                    _ => self.now,
-                };
-                self.flush(at);
-                if at == self.now && input.byte() < 64 {
+                self.flush();
+                if input.byte() < 64 {
                     self.flush_often(input);
                 }
             }
@@ -140,18 +132,18 @@ impl Pair<'_> {
 
     /// Goes on in another database.
     fn select(&mut self, database: Database) {
-        let left = (std::mem::take(&mut self.model.items), self.model.flush_at.take());
+        let left = std::mem::take(&mut self.model.items);
         self.others.insert(self.database, left);
         self.database = database;
-        (self.model.items, self.model.flush_at) = self.others.remove(&database).unwrap_or_default();
+        self.model.items = self.others.remove(&database).unwrap_or_default();
         self.model.is_extended = database != Database::FIRST;
-        self.model.run_due_work(self.now);
+        self.model.expire(self.now);
     }
 
     /// Flushes this database, which leaves the others.
-    fn flush(&mut self, at: Instant) {
-        self.shard.flush(Databases::only(self.database), at, self.now);
-        self.model.flush_all(at, self.now);
+    fn flush(&mut self) {
+        self.shard.flush(Databases::only(self.database));
+        self.model.items.clear();
     }
 
     fn hash(&self, key: &[u8]) -> KeyHash {
@@ -167,7 +159,7 @@ impl Pair<'_> {
         self.select(Database::FIRST);
         self.scan();
         // Everything goes, and nothing stays behind.
-        self.shard.flush_all(self.now, self.now);
+        self.shard.flush(Databases::ALL);
         // Twice, for a sweep under way may have passed what was pinned.
         while self.shard.maintain(self.now, 1000) {}
         while self.shard.maintain(self.now, 1000) {}
@@ -182,7 +174,7 @@ impl Pair<'_> {
         for _ in 0..17 {
             self.fill(input);
             self.store(input);
-            self.flush(self.now);
+            self.flush();
         }
         self.shard.check_invariants();
     }
@@ -305,7 +297,9 @@ impl Pair<'_> {
 
     fn call(&mut self, input: &mut Input<'_>) {
         let key = input.key();
-        let function = Function::ALL[input.byte() as usize % Function::ALL.len()];
+        // The model knows strings only, whose functions come first.
+        let known = Function::ALL.iter().take_while(|it| **it != Function::CopyOut).count();
+        let function = Function::ALL[input.byte() as usize % known];
         let mut list = Vec::new();
         for _ in 0..input.byte() % 5 {
             let number = i64::from(input.byte()) - 60;
@@ -414,13 +408,13 @@ impl Pair<'_> {
         if self.database != Database::FIRST {
             return;
         }
-        self.model.run_due_work(self.now);
+        self.model.expire(self.now);
         let attend = self.inspect(b"nobody");
         self.shard.execute(&attend, self.now);
         let mut seen = HashMap::new();
         let mut cursor = ScanCursor::default();
         let (shard, now) = (&self.shard, self.now);
-        while shard.scan(&mut cursor, 10, now, |hit| {
+        while shard.scan(Database::FIRST, &mut cursor, 10, now, |hit| {
             let twice = seen.insert(hit.key.to_vec(), hit.value.to_vec());
             assert_eq!(twice, None, "an item is visited once");
         }) {}
@@ -457,7 +451,7 @@ impl Pair<'_> {
             }
             (operation, _) => *operation,
         };
-        self.model.run_due_work(self.now);
+        self.model.expire(self.now);
         // Under eviction the shard may lack the item; first find out.
         let inspect = self.inspect(key);
         if self.may_be_gone(key) && matches!(self.shard.execute(&inspect, self.now), Response::Miss)

@@ -4,11 +4,16 @@ use super::super::{Transaction, Verdict};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_answer;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop};
+use ringlane_functions::COMMON_TOO_LONG;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{RespForm, Watched, encode_list_of, encode_no_list, encode_transfer};
 use ringlane_protocol::{Answer, Context, Reply, ReplyForm, Step, encode};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
+
+/// Redis refuses keys of several slots with this code.
+const ELSEWHERE: &str = "CROSSSLOT in a cluster a short transaction on keys of one {tag} is performed by the \
+                         node that has their only copy: nothing was performed";
 
 impl Engine {
     /// Writes the only answer of a transaction, or begins the list of its answers. True if that was all.
@@ -21,8 +26,19 @@ impl Engine {
         let Execution { purpose, form, count, is_begun, stage, .. } = execution;
         let Stage::Answering(transaction) = stage else { unreachable!("it is done") };
         let is_changed = transaction.verdict == Verdict::Changed;
-        if let Verdict::NeedsRoom(_) = transaction.verdict {
-            out.bytes(b"-OOM the answers would be too long: nothing was performed\r\n");
+        let transfer = transaction.transfer.as_ref();
+        let refusal = match transaction.verdict {
+            Verdict::Performed | Verdict::Changed => None,
+            Verdict::NeedsRoom(_) if transfer.is_some_and(|transfer| transfer.is_comparison()) => {
+                Some(COMMON_TOO_LONG)
+            }
+            Verdict::NeedsRoom(_) => {
+                Some("OOM the answers would be too long: nothing was performed")
+            }
+            Verdict::Elsewhere => Some(ELSEWHERE),
+        };
+        if let Some(text) = refusal {
+            [b"-", text.as_bytes(), b"\r\n"].into_iter().for_each(|part| out.bytes(part));
             return true;
         }
         match purpose {
@@ -59,7 +75,7 @@ impl Engine {
         if self.answer_at_once(execution, context.now, out) {
             return None;
         }
-        let Execution { purpose, commands, database, position, stage, .. } = execution;
+        let Execution { purpose, form, commands, database, position, stage, .. } = execution;
         let Stage::Answering(transaction) = stage else { unreachable!("it is done") };
         while session.quantum > 0 {
             session.quantum -= 1;
@@ -83,7 +99,10 @@ impl Engine {
                 });
                 continue;
             }
-            match resp(&mut session.decoder).next_collected(&commands[*position..], context) {
+            let step = resp(&mut session.decoder).next_collected(&commands[*position..], context);
+            // What waits for others is written elsewhere.
+            let step = if form.is_answered() { step } else { step.unanswered() };
+            match step {
                 Step::Request { consumed, request, reply, .. } => {
                     *position += consumed;
                     let response = transaction.next_answer(self.owner(&request));

@@ -1,0 +1,36 @@
+//! Functions that a core runs for itself, not because a request has just arrived.
+
+use super::Engine;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::hash::{KeyHash, core_of};
+use ringlane_types::key::Key;
+use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::time::Instant;
+
+impl Engine {
+    /// Runs a function without arguments on a key of this core, for a client that may wait. `None` while the key
+    /// belongs to a transaction.
+    pub fn run_function(
+        &mut self,
+        key: Key<'_>,
+        function: Function,
+        now: Instant,
+        answer: impl FnOnce(&Response<'_>),
+    ) -> Option<()> {
+        let hash = self.stored_hash(key);
+        let operation = Operation::Call(Call::new(function, Arguments(b"")));
+        let is_free = !self.transactions.locks.hold(hash);
+        is_free
+            .then(|| self.perform_alone(&Request { key: key.bytes, hash, operation }, now, answer))
+    }
+
+    /// The hash under which a key is stored that clients know in this database.
+    pub fn stored_hash(&self, key: Key<'_>) -> KeyHash {
+        self.databases().stored_hash(KeyHash::of_key(key, &self.config.hash_secret))
+    }
+
+    /// The core that owns a key.
+    pub fn core_of(&self, key: &[u8]) -> u32 {
+        core_of(key, self.config.hash_seed, self.config.core_count)
+    }
+}

@@ -1,0 +1,28 @@
+//! What work counts in requests, by which turns are measured.
+
+use crate::Session;
+
+/// How many requests an item evicted or moved by a store counts as.
+pub const WORK_WEIGHT: u32 = 2;
+/// Bytes of input that count as one request, beside the requests in them: long keys and values are read,
+/// hashed and copied.
+const INPUT_BYTES: usize = 512;
+/// The same for answers that need no key, such as COMMAND's: they are composed and copied.
+const ANSWER_BYTES: usize = 16;
+
+/// What so many bytes of requests count besides the requests themselves.
+pub(crate) fn of_input(bytes: usize) -> u32 {
+    (bytes / INPUT_BYTES) as u32
+}
+
+/// What a command without a key counts, besides the request, by its length and that of its answer.
+pub(crate) fn of_answer(command_bytes: usize, answer_bytes: usize) -> u32 {
+    1 + of_input(command_bytes) + (answer_bytes / ANSWER_BYTES) as u32
+}
+
+impl Session {
+    /// Takes requests, or what counts as such, from the quantum of the connection.
+    pub(crate) fn spend(&mut self, requests: u32) {
+        self.quantum = self.quantum.saturating_sub_unsigned(requests);
+    }
+}

@@ -1,0 +1,81 @@
+//! Client-side caching: clients that keep what they have read are told when that changes.
+//!
+//! A key is noted before it is read, and what has changed is told behind the answers that are due. So a
+//! client never keeps a value that has changed, though it may have to drop one that has not.
+
+use super::{Asked, Engine, Session};
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_protocol::resp::{Tracking, TrackingMode};
+use ringlane_protocol::{Decoder, Reply, ReplyForm};
+
+impl Engine {
+    /// Tells a connection of changes from now on, or of none.
+    pub(super) fn choose_tracking(
+        &mut self,
+        session: &mut Session,
+        tracking: &Tracking<'_>,
+        client: ClientRef,
+    ) -> &'static [u8] {
+        if self.cluster_part.is_some() {
+            return b"-ERR CLIENT TRACKING needs a standalone node\r\n";
+        }
+        if tracking.mode != TrackingMode::Off {
+            let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(client.connection));
+            for prefix in tracking.prefixes {
+                if self.pubsub.track_prefix(id, prefix).is_err() {
+                    return b"-ERR too many prefixes, or one is too long\r\n";
+                }
+            }
+            self.pubsub.start_tracking(id, if tracking.no_loop { client.number() } else { 0 });
+            // Its next request may come before this core looks around.
+            self.shard.follow_changes(true);
+        } else if let Some(id) = session.subscriber {
+            self.pubsub.end_tracking(id);
+        }
+        self.note_adjustments();
+        if let Decoder::Resp(decoder) = &mut session.decoder {
+            decoder.note_tracking(tracking);
+        }
+        b"+OK\r\n"
+    }
+
+    /// Whether a connection is told of changes.
+    #[inline]
+    pub(super) fn is_tracking(&self, session: &Session) -> bool {
+        session.subscriber.is_some_and(|id| self.pubsub.is_tracking(id))
+    }
+
+    /// Notes that a connection has made the changes behind the first `from`, if it might not want to hear of
+    /// its own.
+    #[inline]
+    pub fn sign_changes(
+        &mut self,
+        session: &Session,
+        from: usize,
+        client: impl FnOnce() -> ClientRef,
+    ) {
+        if self.is_tracking(session) {
+            self.shard.sign_changes(from, client().number());
+        }
+    }
+
+    /// Notes what a connection is about to read, if it wants to hear when that changes.
+    pub(super) fn note_reads(&mut self, session: &Session, batch: &[Asked<'_>]) {
+        for Asked { request, reply, .. } in batch {
+            if is_tracked(reply) {
+                self.note_read(session, request.key);
+            }
+        }
+    }
+
+    /// Notes one key that a connection is about to read.
+    pub(super) fn note_read(&mut self, session: &Session, key: &[u8]) {
+        if let Some(id) = session.subscriber {
+            self.pubsub.track(id, key);
+        }
+    }
+}
+
+fn is_tracked(reply: &Reply<'_>) -> bool {
+    matches!(reply.form, ReplyForm::Resp(form) if form.is_tracked())
+}
