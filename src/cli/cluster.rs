@@ -1,6 +1,7 @@
 //! Resolves the cluster settings: all or none, depending on `--cluster-listen`.
 
 use ringlane::config::ClusterConfig;
+use ringlane_ring::RingHash;
 
 use super::CliError;
 use super::settings::{Settings, take_given};
@@ -26,6 +27,9 @@ pub fn resolve(settings: &Settings) -> Result<Option<ClusterConfig>, CliError> {
     let (write, read) = (count(settings.write_quorum), count(settings.read_quorum));
     cluster.replication = ClusterConfig::replication(copies, write, read)
         .map_err(|error| CliError(error.to_string()))?;
+    if settings.redis_cluster == Some(true) {
+        cluster.ring_hash = RingHash::Slots;
+    }
 
     take_given! { settings => cluster:
         node_id => node_id;
@@ -34,6 +38,7 @@ pub fn resolve(settings: &Settings) -> Result<Option<ClusterConfig>, CliError> {
         vnodes => points_per_weight;
         probe_period => probe_period;
         dead_after => dead_after;
+        replace_after => replace_after;
         forget_after => forget_after;
         operation_timeout => operation_timeout;
         hint_memory => hint_bytes_max;
@@ -52,7 +57,8 @@ pub fn resolve(settings: &Settings) -> Result<Option<ClusterConfig>, CliError> {
         cluster.name = name.clone();
     }
     cluster.insecure = settings.cluster_insecure.unwrap_or(false);
-    cluster.key = settings.cluster_key_file.as_ref().map(|file| file.0.clone());
+    cluster.key = settings.cluster_key_file.as_ref().map(|file| file.key.clone());
+    cluster.key_file = settings.cluster_key_file.as_ref().map(|file| file.path.clone());
     cluster.join = settings.join.clone().unwrap_or_default();
     cluster.members = settings
         .members
@@ -85,7 +91,8 @@ fn given(settings: &Settings) -> Option<&'static str> {
         cluster_insecure "--cluster-insecure"
         replicas "--replicas" write_quorum "--write-quorum" read_quorum "--read-quorum"
         vnodes "--vnodes" ring_hash "--ring-hash" weight "--weight"
-        probe_period "--probe-period" dead_after "--dead-after" forget_after "--forget-after"
+        probe_period "--probe-period" dead_after "--dead-after"
+        replace_after "--replace-after" forget_after "--forget-after"
         operation_timeout "--operation-timeout" hint_memory "--hint-memory" hint_age "--hint-age"
         link_queue "--link-queue" link_memory "--link-memory" operation_memory "--operation-memory"
         rebalance_rate "--rebalance-rate"
@@ -134,6 +141,21 @@ mod tests {
         assert_eq!(cluster(hidden).node_id, "10.0.0.1:7001");
         assert_eq!(cluster(hidden).listen.port(), 7000);
         assert_eq!(cluster("--cluster-listen 127.0.0.2:7000 --node-id a").node_id, "a");
+    }
+
+    #[test]
+    fn clients_that_choose_nodes_by_slots_have_some() {
+        let hash = |line: &str| {
+            let line = format!("--cluster-listen 127.0.0.2:7000 {line}");
+            resolve(&settings(&line)).expect("valid").expect("a cluster").ring_hash
+        };
+        assert_eq!(hash(""), RingHash::Md5);
+        assert_eq!(hash("--redis-cluster"), RingHash::Slots);
+        assert_eq!(
+            hash("--redis-cluster --ring-hash xxh3"),
+            RingHash::Xxh3,
+            "and is refused later"
+        );
     }
 
     #[test]

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlane::config::node_address::NodeAddress;
+use ringlane::config::notifications::Notifications;
 use ringlane::config::size::Size;
-use ringlane::config::{ClusterConfig, Config};
+use ringlane::config::tls::TlsConfig;
+use ringlane::config::{ClusterConfig, Config, Permissions};
 use ringlane::server::preflight::ranges;
-use ringlane_ring::RingHash;
 
 /// The configuration, one newline-terminated line per setting.
 pub fn describe(config: &Config) -> String {
@@ -31,7 +32,8 @@ pub fn describe(config: &Config) -> String {
     let cores = config.core_count();
     line("listen", listening.join(", "));
     if let Some(port) = config.redis_port {
-        line("Redis port", port.to_string());
+        let mode = if config.redis_cluster { ", in cluster mode" } else { "" };
+        line("Redis port", format!("{port}{mode}"));
     }
     if let Some(base) = config.shard_ports {
         line("shard ports", format!("{base} to {}", base as usize + cores - 1));
@@ -48,13 +50,33 @@ pub fn describe(config: &Config) -> String {
     line("databases", config.limits().databases.to_string());
     line("default TTL", span(config.default_ttl, "none"));
     line("max connections", config.connections_max.to_string());
+    if let Some(count) = config.redis_connections_max {
+        line("to the Redis port", format!("at most {count} of them"));
+    }
     line("connection mem", Size(config.connection_memory_bytes).to_string());
     line("subscriber queue", Size(config.queues.subscriber_bytes_max).to_string());
+    line("tracking memory", Size(config.tracking_memory_bytes).to_string());
     line("idle timeout", span(config.idle_timeout, "none"));
     let users = config.auth_file.as_ref().map(|file| format!("those of {}", file.path.display()));
     line("users", users.unwrap_or_else(|| "everybody, without a password".into()));
+    config.tls.iter().for_each(|tls| describe_tls(tls, &mut line));
     line("busy poll", format!("at most {} µs", config.busy_poll.as_micros()));
-    let permissions = config.permissions;
+    line("clients may", allowed(config.permissions));
+    if let Some(delimiter) = config.prefix_delimiter {
+        line("key prefixes", format!("counted up to {}", char::from(delimiter)));
+    }
+    describe_notifications(&config.notifications, &mut line);
+    if let Some(path) = &config.pid_file {
+        line("pid file", path.display().to_string());
+    }
+    if let Some(cluster) = &config.cluster {
+        describe_cluster(cluster, &mut line);
+    }
+    line("log", config.log.name().into());
+    text
+}
+
+fn allowed(permissions: Permissions) -> String {
     let allowed: Vec<&str> = [
         ("cas", permissions.cas),
         ("flush_all", permissions.flush),
@@ -64,18 +86,32 @@ pub fn describe(config: &Config) -> String {
     .into_iter()
     .filter_map(|(name, allowed)| allowed.then_some(name))
     .collect();
-    line("clients may", allowed.join(", "));
-    if let Some(delimiter) = config.prefix_delimiter {
-        line("key prefixes", format!("counted up to {}", char::from(delimiter)));
+    allowed.join(", ")
+}
+
+fn describe_tls(tls: &TlsConfig, line: &mut impl FnMut(&str, String)) {
+    let ports = [
+        tls.on_all_ports.then(|| "all TCP ports for clients".into()),
+        tls.port.map(|port| format!("port {port}")),
+        tls.on_admin_port.then(|| "the admin port".into()),
+    ];
+    line("TLS", ports.into_iter().flatten().collect::<Vec<_>>().join(", "));
+    for files in &tls.certificates {
+        line("certificate", files.chain.display().to_string());
     }
-    if let Some(path) = &config.pid_file {
-        line("pid file", path.display().to_string());
+    if let Some(auth) = &tls.client_auth {
+        let mode = if auth.is_required { "required" } else { "optional" };
+        line("client certs", format!("{mode}, issued by {}", auth.authorities.display()));
     }
-    if let Some(cluster) = &config.cluster {
-        describe_cluster(cluster, &mut line);
+}
+
+fn describe_notifications(notifications: &Notifications, line: &mut impl FnMut(&str, String)) {
+    if notifications.keyspace_events.are_told() {
+        line("keyspace events", notifications.keyspace_events.to_string());
     }
-    line("log", config.log.name().into());
-    text
+    if let Some(channel) = &notifications.change_channel {
+        line("changes", format!("published on {channel}"));
+    }
 }
 
 fn describe_cluster(cluster: &ClusterConfig, line: &mut impl FnMut(&str, String)) {
@@ -106,20 +142,15 @@ fn describe_cluster(cluster: &ClusterConfig, line: &mut impl FnMut(&str, String)
             replication.read_quorum()
         ),
     );
-    let hash = RingHash::NAMES.iter().find(|(_, hash)| *hash == cluster.ring_hash);
     line(
         "ring",
-        format!(
-            "{}, {} points per weight",
-            hash.map_or("", |(name, _)| name),
-            cluster.points_per_weight
-        ),
+        format!("{}, {} points per weight", cluster.ring_hash.name(), cluster.points_per_weight),
     );
     line(
         "liveness",
         format!(
-            "probe every {:?}, dead after {:?}, forget after {:?}",
-            cluster.probe_period, cluster.dead_after, cluster.forget_after
+            "probe every {:?}, dead after {:?}, replace after {:?}, forget after {:?}",
+            cluster.probe_period, cluster.dead_after, cluster.replace_after, cluster.forget_after
         ),
     );
     line("operations", format!("time out after {:?}", cluster.operation_timeout));
@@ -176,12 +207,25 @@ mod tests {
 
     #[test]
     fn every_line_names_what_a_flag_can_change() {
-        let config =
-            Config { redis_port: Some(6379), shard_ports: Some(12000), ..Config::default() };
+        let config = Config {
+            redis_port: Some(6379),
+            redis_cluster: true,
+            redis_connections_max: Some(321),
+            shard_ports: Some(12000),
+            ..Config::default()
+        };
         let text = describe(&config);
-        for word in
-            ["127.0.0.1:11211", "6379", "12000", "CPU 0", "1GiB", "adaptive", "10000", "flush_all"]
-        {
+        for word in [
+            "127.0.0.1:11211",
+            "6379, in cluster mode",
+            "321 of them",
+            "12000",
+            "CPU 0",
+            "1GiB",
+            "adaptive",
+            "10000",
+            "flush_all",
+        ] {
             assert!(text.contains(word), "{word} in {text}");
         }
     }

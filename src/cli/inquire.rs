@@ -1,23 +1,32 @@
-//! `ringlane cluster`: queries a running node about its cluster, for people and scripts.
+//! `ringlane cluster`: shows the cluster of a running node, for people and scripts, and changes it.
 //!
-//! The data comes from the node's `stats cluster`, which any client can request. The owners of a
-//! key are computed here from the members, as any client could do too.
+//! The data comes from the node's `stats cluster`, which any client can request, and which its admin port
+//! shows too. The owners of a key are computed here from the members, as any client could do too.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, ErrorKind, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 
 use super::CliError;
-use super::values::complaint;
+use super::values::{UnitDuration, complaint};
+use asking::Port;
+use dialling::Dialling;
 
-/// Longest wait for an answer; a healthy node answers within milliseconds.
-const PATIENCE: Duration = Duration::from_secs(5);
+mod all_nodes;
+mod asking;
+mod dialling;
+mod distribution;
+mod hot_keys;
+mod rotation;
+mod steering;
+mod watching;
+
+/// The commands as a hint for who has given none of them.
+pub const COMMANDS: &str =
+    "use status, ring, distribution, hotkeys, watch, drain, forget, reweight or rotate-key";
 
 /// The subcommands of `ringlane cluster`.
 #[derive(Debug, Subcommand)]
@@ -32,6 +41,32 @@ pub enum Inquiry {
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<String>,
     },
+    /// Show how evenly keys, items and bytes are spread over the nodes
+    Distribution(Target),
+    /// Show the keys that clients ask for very often, through all nodes together
+    Hotkeys(Target),
+    /// Show the members again and again, and what this node does per second, until interrupted
+    Watch {
+        #[command(flatten)]
+        target: Target,
+        /// How often
+        #[arg(long, value_name = "DURATION", default_value = "1s")]
+        every: UnitDuration,
+    },
+    /// Have a node hand its items over, however long that takes, and then end
+    Drain(steering::NodeOrder),
+    /// Take a dead node off the roster now, rather than after --forget-after
+    Forget(steering::NodeOrder),
+    /// Change a node's share of the keys until it is restarted
+    Reweight {
+        #[command(flatten)]
+        order: steering::NodeOrder,
+        /// Its weight, 1 to 100
+        #[arg(value_name = "WEIGHT")]
+        weight: u32,
+    },
+    /// Have all nodes change to the key that is now in their key files, without a restart
+    RotateKey(rotation::Rotation),
 }
 
 /// Which node to query, and the output format.
@@ -40,19 +75,41 @@ pub struct Target {
     /// Client address of a node of the cluster
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
     address: String,
+    /// Ask the node's admin port instead, as where clients must log in; `distribution` and `hotkeys` need those of
+    /// all nodes, separated by commas
+    #[arg(long, value_name = "ADDR:PORT")]
+    admin: Option<String>,
+    #[command(flatten)]
+    dialling: Dialling,
     /// Print JSON
     #[arg(long)]
     json: bool,
+}
+
+impl Target {
+    fn port(&self) -> Port<'_> {
+        match &self.admin {
+            Some(admin) => Port::Admin(admin, &self.dialling),
+            None => Port::Client(&self.address, &self.dialling),
+        }
+    }
 }
 
 /// Queries the node and returns the text to print.
 pub fn inquire(inquiry: Inquiry) -> Result<String, CliError> {
     match inquiry {
         Inquiry::Status(target) => {
-            let cluster = Cluster::ask(&target.address)?;
+            let cluster = Cluster::ask(target.port())?;
             Ok(if target.json { cluster.json() } else { cluster.table() })
         }
-        Inquiry::Ring { target, keys } => Cluster::ask(&target.address)?.places(&keys, target.json),
+        Inquiry::Distribution(target) => distribution::inquire(&target),
+        Inquiry::Hotkeys(target) => hot_keys::inquire(&target),
+        Inquiry::Watch { target, every } => watching::watch(&target, every.0),
+        Inquiry::Drain(order) => steering::drain(&order),
+        Inquiry::Forget(order) => steering::forget(&order),
+        Inquiry::Reweight { order, weight } => steering::reweight(&order, weight),
+        Inquiry::RotateKey(rotation) => rotation::rotate(&rotation),
+        Inquiry::Ring { target, keys } => Cluster::ask(target.port())?.places(&keys, target.json),
     }
 }
 
@@ -65,35 +122,23 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn ask(address: &str) -> Result<Self, CliError> {
-        let lines = stats(address).map_err(|error| {
-            let reason = match error.kind() {
-                ErrorKind::InvalidInput => "is not an address: use one such as 127.0.0.1:11211",
-                ErrorKind::ConnectionRefused => "refused the connection: is a node running there?",
-                ErrorKind::UnexpectedEof | ErrorKind::InvalidData => "is not a Ringlane node",
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => "did not answer within 5 s",
-                _ => return CliError(format!("--address {address} cannot be queried: {error}")),
-            };
-            CliError(complaint("--address", address, reason))
-        })?;
+    fn ask(port: Port<'_>) -> Result<Self, CliError> {
         let mut cluster = Cluster { figures: Vec::new(), members: BTreeMap::new() };
-        for line in lines {
-            let mut words = line.strip_prefix("STAT ").unwrap_or_default().splitn(2, ' ');
-            let (Some(name), Some(value)) = (words.next(), words.next()) else { continue };
+        for (name, value) in port.stats("cluster")? {
             let member = name.strip_prefix("member:").and_then(|rest| rest.rsplit_once(':'));
             match member {
                 Some((id, what)) => {
                     let member = cluster.members.entry(id.into()).or_default();
-                    member.insert(what.into(), value.into());
+                    member.insert(what.into(), value);
                 }
-                None => cluster.figures.push((name.into(), value.into())),
+                None => cluster.figures.push((name, value)),
             }
         }
         if cluster.figure("cluster_enabled") == "1" {
             Ok(cluster)
         } else {
             Err(CliError(format!(
-                "the node at {address} is standalone: start it with --cluster-listen to cluster it"
+                "the node at {port} is standalone: start it with --cluster-listen to cluster it"
             )))
         }
     }
@@ -104,6 +149,21 @@ impl Cluster {
     }
 
     fn table(&self) -> String {
+        let mut text = self.members_table();
+        text.push('\n');
+        for names in [
+            &["forwarded", "served", "coordinated", "quorum_failures", "uncertain"][..],
+            &["hints", "hint_bytes", "hints_handed_over", "read_repairs", "compared_records"],
+            &["filled_records", "filled_bytes", "arriving_share", "handed_records", "handed_bytes"],
+        ] {
+            let shown: Vec<String> =
+                names.iter().map(|name| format!("{name} {}", self.figure(name))).collect();
+            let _ = writeln!(text, "{}", shown.join(", "));
+        }
+        text
+    }
+
+    fn members_table(&self) -> String {
         let mut text = String::new();
         let figure = |name| self.figure(name);
         let _ = writeln!(
@@ -116,6 +176,9 @@ impl Cluster {
             figure("write_quorum"),
             figure("read_quorum"),
         );
+        if !figure("awaits").is_empty() {
+            let _ = writeln!(text, "no cluster yet: {}\n", figure("awaits"));
+        }
         let widest = self.members.keys().map(String::len).max().unwrap_or(0).max(4);
         let _ = writeln!(
             text,
@@ -125,25 +188,18 @@ impl Cluster {
         for (id, member) in &self.members {
             let of = |name: &str| member.get(name).map_or("-", String::as_str);
             let share = of("share").parse::<f64>().map_or(0.0, |share| share * 100.0);
+            let (state, weight) = match (of("roster"), of("state")) {
+                ("none", "dead") => ("gone", "-"),
+                ("none", _) => ("outside", "-"),
+                (_, state) => (state, of("weight")),
+            };
             let _ = writeln!(
                 text,
-                "{id:widest$}  {:7}  {:21}  {:>6}  {share:>5.1}%  {:>7}  {}",
-                of("state"),
+                "{id:widest$}  {state:7}  {:21}  {weight:>6}  {share:>5.1}%  {:>7}  {}",
                 of("address"),
-                of("weight"),
                 of("settled"),
                 of("breaker")
             );
-        }
-        text.push('\n');
-        for names in [
-            &["forwarded", "served", "coordinated", "quorum_failures", "uncertain"][..],
-            &["hints", "hint_bytes", "hints_handed_over", "read_repairs", "compared_records"],
-            &["filled_records", "filled_bytes", "arriving_share", "handed_records", "handed_bytes"],
-        ] {
-            let shown: Vec<String> =
-                names.iter().map(|name| format!("{name} {}", figure(name))).collect();
-            let _ = writeln!(text, "{}", shown.join(", "));
         }
         text
     }
@@ -165,7 +221,8 @@ impl Cluster {
         text
     }
 
-    fn places(&self, keys: &[String], json: bool) -> Result<String, CliError> {
+    /// The ring on which the members have their points.
+    fn ring(&self) -> Result<Ring, CliError> {
         let trouble = |what: String| CliError(format!("the node's members form no ring: {what}"));
         let number = |text: &str| text.parse::<u32>().unwrap_or(0);
         let hash = RingHash::NAMES.iter().find(|(name, _)| *name == self.figure("ring_hash"));
@@ -178,8 +235,12 @@ impl Cluster {
             let weight = number(member.get("weight")?);
             (weight > 0).then(|| RingNode { id: id.as_str().into(), weight })
         });
-        let ring = Ring::new(u64::from(number(self.figure("epoch"))), parameters, seated)
-            .map_err(|error| trouble(error.to_string()))?;
+        Ring::new(u64::from(number(self.figure("epoch"))), parameters, seated)
+            .map_err(|error| trouble(error.to_string()))
+    }
+
+    fn places(&self, keys: &[String], json: bool) -> Result<String, CliError> {
+        let ring = self.ring()?;
         if let Some(key) =
             keys.iter().find(|key| !(1..=MEMCACHED_KEY_BYTES_MAX).contains(&key.len()))
         {
@@ -205,23 +266,6 @@ impl Cluster {
         }
         Ok(if json { format!("[{text}]\n") } else { text })
     }
-}
-
-fn stats(address: &str) -> std::io::Result<Vec<String>> {
-    let unresolved = || std::io::Error::other("the name has no address");
-    let target = address.to_socket_addrs()?.next().ok_or_else(unresolved)?;
-    let mut socket = TcpStream::connect_timeout(&target, PATIENCE)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
-    socket.write_all(b"stats cluster\r\n")?;
-    let mut lines = Vec::new();
-    for line in BufReader::new(socket).lines() {
-        match line?.trim_end() {
-            "END" => return Ok(lines),
-            "ERROR" => return Err(ErrorKind::InvalidData.into()),
-            line => lines.push(line.to_owned()),
-        }
-    }
-    Err(ErrorKind::UnexpectedEof.into())
 }
 
 /// A statistic as JSON: numbers bare, everything else as a string.

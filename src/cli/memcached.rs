@@ -2,16 +2,18 @@
 //!
 //! A flag that tunes memcached's internals is parsed, validated and ignored with a note. One that
 //! promises something a client or an operator would miss is refused, with an alternative. Refused
-//! here: accepting everything silently, since a server that was asked for TLS and answers in plain
-//! text is worse than one that does not start.
+//! here: accepting everything silently, since a server that was asked for SASL and lets
+//! everybody in is worse than one that does not start.
 
+use std::mem;
 use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
+use ringlane::config::tls::TlsVersions;
 
 use super::settings::Settings;
-use super::values::{PositiveNumber, Seconds, UdpOff};
+use super::values::{ClientAuthMode, PositiveNumber, Seconds, TlsVersionList, UdpOff};
 
 /// Flags accepted for compatibility with memcached.
 #[derive(Args, Debug)]
@@ -37,7 +39,7 @@ pub struct MemcachedFlags {
     /// Accepted if it is auto: all protocols are served.
     #[arg(short = 'B', long = "protocol", value_name = "auto", hide = true)]
     protocol: Option<EveryProtocol>,
-    /// memcached's extended options: `idle_timeout` takes effect, other known ones are ignored.
+    /// memcached's extended options: `idle_timeout` and `ssl_*` take effect, other known ones are ignored.
     #[arg(short = 'o', long = "extended", value_name = "LIST", value_delimiter = ',', hide = true)]
     extended: Option<Vec<ExtendedOption>>,
 }
@@ -53,13 +55,18 @@ impl MemcachedFlags {
         if self.least_chunk.is_some() {
             idle.push("-n".to_owned());
         }
+        let has_authority = settings.tls_ca.is_some();
         for option in self.extended.iter().flatten() {
             match option {
-                ExtendedOption::IdleTimeout(timeout) => {
-                    settings.idle_timeout = settings.idle_timeout.or(timeout.map(Seconds));
+                ExtendedOption::Setting(given) => {
+                    *settings = mem::take(settings).or(*given.clone())
                 }
                 ExtendedOption::WithoutEffect(name) => idle.push(format!("-o {name}")),
             }
+        }
+        // Unlike `--tls-ca`, memcached's `ssl_ca_cert` by itself asks no client for a certificate.
+        if settings.tls_ca.is_some() && !has_authority {
+            settings.tls_client_auth.get_or_insert(ClientAuthMode::None);
         }
         (!idle.is_empty())
             .then(|| format!("memcached tuning options without effect here: {}", idle.join(", ")))
@@ -100,14 +107,17 @@ impl FromStr for EveryProtocol {
 /// One of memcached's extended options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExtendedOption {
-    /// `idle_timeout`: same as `--idle-timeout`; `None` for 0, which means never.
-    IdleTimeout(Option<Duration>),
+    /// One that is a setting here, too.
+    Setting(Box<Settings>),
     /// Name of an option that tunes something that works differently here.
     WithoutEffect(&'static str),
 }
 
 /// Extended options whose absence no client can observe.
-const WITHOUT_EFFECT: [&str; 37] = [
+const WITHOUT_EFFECT: [&str; 40] = [
+    "ssl_wbuf_size",
+    "ssl_session_cache",
+    "ssl_kernel_tls",
     "modern",
     "no_modern",
     "maxconns_fast",
@@ -154,26 +164,44 @@ impl FromStr for ExtendedOption {
             Some((name, value)) => (name.trim(), Some(value.trim())),
             None => (text.trim(), None),
         };
-        if name == "idle_timeout" {
-            return match value.unwrap_or_default().parse::<u32>() {
-                Ok(0) => Ok(Self::IdleTimeout(None)),
-                Ok(seconds) => Ok(Self::IdleTimeout(Some(Duration::from_secs(u64::from(seconds))))),
-                Err(_) => Err("needs a number of seconds, as in idle_timeout=60".into()),
-            };
+        match WITHOUT_EFFECT.into_iter().find(|known| *known == name) {
+            Some(name) => Ok(Self::WithoutEffect(name)),
+            None => Ok(Self::Setting(Box::new(setting(name, value.unwrap_or_default())?))),
         }
-        WITHOUT_EFFECT
-            .into_iter()
-            .find(|known| *known == name)
-            .map(Self::WithoutEffect)
-            .ok_or_else(|| "is not a supported extended option: omit it".into())
     }
 }
 
+/// What an extended option says, in the settings of this server.
+fn setting(name: &str, value: &str) -> Result<Settings, &'static str> {
+    let mut given = Settings::default();
+    match (name, value) {
+        ("idle_timeout", _) => match value.parse::<u32>() {
+            Ok(0) => {}
+            Ok(seconds) => given.idle_timeout = Some(Seconds(Duration::from_secs(seconds.into()))),
+            Err(_) => return Err("needs a number of seconds, as in idle_timeout=60"),
+        },
+        ("ssl_chain_cert" | "ssl_key" | "ssl_ca_cert", "") => {
+            return Err("needs a file: add =FILE");
+        }
+        ("ssl_chain_cert", _) => given.tls_cert = Some(vec![value.into()]),
+        ("ssl_key", _) => given.tls_key = Some(vec![value.into()]),
+        ("ssl_ca_cert", _) => given.tls_ca = Some(value.into()),
+        ("ssl_verify_mode", "0") => given.tls_client_auth = Some(ClientAuthMode::None),
+        ("ssl_verify_mode", "1") => given.tls_client_auth = Some(ClientAuthMode::Optional),
+        ("ssl_verify_mode", "2" | "3") => given.tls_client_auth = Some(ClientAuthMode::Required),
+        ("ssl_verify_mode", _) => return Err("is not a mode: use 0 to 3"),
+        ("ssl_min_version", "2") | ("ssl_keyformat", "1" | "PEM") => {}
+        ("ssl_min_version", "3") => given.tls_protocols = Some(TlsVersionList(TlsVersions::Only13)),
+        ("ssl_min_version", _) => return Err("is not supported: use 2 for TLS 1.2 or 3 for 1.3"),
+        _ => return Err("is not a supported extended option: omit it"),
+    }
+    Ok(given)
+}
+
 /// memcached's flags that this server does not support, with what to do instead.
-pub const REFUSED: [(&str, &str); 9] = [
+pub const REFUSED: [(&str, &str); 8] = [
     ("-d", "Ringlane stays in the foreground; run it under systemd or end the line with `&`"),
     ("-S", "users come from a file, for SASL too; use --auth-file FILE"),
-    ("-Z", "there is no TLS; omit it or put a TLS proxy in front"),
     ("-L", "huge pages are not requested by flag; omit it"),
     ("-r", "core dumps are not configured by flag; run `ulimit -c unlimited` first"),
     ("-e", "items do not survive the process; omit it"),

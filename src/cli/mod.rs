@@ -20,6 +20,7 @@ mod key_file;
 mod memcached;
 pub mod resolve;
 pub mod settings;
+mod tls;
 mod users_file;
 mod values;
 
@@ -76,9 +77,11 @@ enum CliCommand {
     /// Print the effective settings and what this host lacks; exit code 1 if the server would fail.
     #[command(args_override_self = true, allow_negative_numbers = true)]
     Check(Flags),
-    /// Query a running node about its cluster.
+    /// Show the cluster of a running node, or change it.
     #[command(subcommand)]
     Cluster(inquire::Inquiry),
+    /// Read a password from standard input and print its hash, for a TOML file of users.
+    HashPassword,
 }
 
 #[derive(Debug, Args)]
@@ -102,6 +105,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         None => (cli.flags, false),
         Some(CliCommand::Serve(flags)) => (flags, false),
         Some(CliCommand::Check(flags)) => (flags, true),
+        Some(CliCommand::HashPassword) => return users_file::hash_of_input().map(Command::Print),
         Some(CliCommand::Cluster(inquiry)) => {
             return inquire::inquire(inquiry).map(Command::Print);
         }
@@ -159,15 +163,15 @@ fn refusal(error: &clap::Error) -> Result<Command, CliError> {
         ErrorKind::InvalidSubcommand => {
             let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
             let fix = match usage.contains("ringlane cluster") {
-                true => "use status or ring",
-                false => "use serve (the default), check or cluster",
+                true => inquire::COMMANDS,
+                false => "use serve (the default), check, cluster or hash-password",
             };
             let command = values::printable(&text(ContextKind::InvalidSubcommand));
             format!("there is no command {command}: {fix}")
         }
         // Only `cluster` has commands that must be given, and they have arguments that must.
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            "`ringlane cluster` needs a command: use status or ring".into()
+            format!("`ringlane cluster` needs a command: {}", inquire::COMMANDS)
         }
         ErrorKind::MissingRequiredArgument => {
             format!("{argument} is missing: `ringlane cluster --help` shows the usage")
@@ -200,7 +204,9 @@ mod tests {
             Ok(cli) => merged(match cli.command {
                 Some(CliCommand::Serve(flags) | CliCommand::Check(flags)) => flags,
                 None => cli.flags,
-                Some(CliCommand::Cluster(_)) => panic!("a query has no settings"),
+                Some(CliCommand::Cluster(_) | CliCommand::HashPassword) => {
+                    panic!("a query has no settings")
+                }
             })
             .map(|(settings, _)| settings),
             Err(error) => Err(refusal(&error).expect_err("a refusal")),
@@ -286,9 +292,9 @@ mod tests {
         assert!(complaint("start").contains("start"));
         assert!(complaint("-m").contains("--memory needs a value"));
         assert!(complaint("-m 64 check").contains("follow the command"));
-        assert!(complaint("stop").contains("check or cluster"));
-        assert!(complaint("cluster").contains("use status or ring"));
-        assert!(complaint("cluster sttus").contains("no command sttus: use status or ring"));
+        assert!(complaint("stop").contains("check, cluster or"));
+        assert!(complaint("cluster").contains("use status, ring, "));
+        assert!(complaint("cluster sttus").contains("no command sttus: use status, ring, "));
         assert!(complaint("cluster ring").contains("<KEY>... is missing"));
         assert!(complaint("--leave-timeout -1s").contains("values below 0 are not allowed"));
         assert!(complaint("--disable-cas=perhaps").contains("--disable-cas perhaps is neither"));

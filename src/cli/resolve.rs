@@ -2,9 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use ringlane::config::notifications::Notifications;
+use ringlane::config::tls::TlsConfig;
 use ringlane::config::{
-    CONNECTION_MEMORY_BYTES, CONNECTIONS_MAX, CORE_CONNECTION_MEMORY_BYTES_MIN,
-    CORE_MEMORY_BYTES_MIN, Config, LogLevel, MEMORY_BYTES, PORT, Permissions, Queues, UnixSocket,
+    CONNECTION_MEMORY_BYTES, CONNECTIONS_MAX, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
+    Config, LogLevel, MEMORY_BYTES, PORT, Permissions, Queues, TRACKING_MEMORY_BYTES, UnixSocket,
     size::Size,
 };
 use ringlane::server::host::HostFacts;
@@ -13,7 +15,7 @@ use ringlane_shard::Eviction;
 use ringlane_types::key::Database;
 
 use super::settings::{Settings, take_given};
-use super::{CliError, cluster};
+use super::{CliError, cluster, tls};
 
 /// A configuration, and how the host changed the documented defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +41,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         listen,
         port,
         redis_port: settings.redis_port.map(|port| port.0),
+        redis_cluster: settings.redis_cluster.unwrap_or(false),
         shard_ports: settings.shard_ports.map(|base| base.0),
         unix_socket: settings.unix_socket.as_ref().map(|path| UnixSocket {
             path: path.clone(),
@@ -53,12 +56,17 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
             .map_or(Database::COUNT_MAX as u8, |count| u8::try_from(count.0).unwrap_or(u8::MAX)),
         default_ttl: settings.default_ttl.map(|ttl| ttl.0),
         connections_max: settings.max_connections.map_or(CONNECTIONS_MAX, |count| count.0),
+        redis_connections_max: settings.redis_connections.map(|count| count.0),
         connection_memory_bytes: settings.connection_memory.map_or_else(
-            || CONNECTION_MEMORY_BYTES.max(CORE_CONNECTION_MEMORY_BYTES_MIN * cpus.len() as u64),
+            || CONNECTION_MEMORY_BYTES.max(CORE_CONNECTION_MEMORY_BYTES * cpus.len() as u64),
             |size| size.0,
         ),
+        tracking_memory_bytes: settings
+            .tracking_memory
+            .map_or(TRACKING_MEMORY_BYTES, |size| size.0),
         idle_timeout: settings.idle_timeout.map(|timeout| timeout.0),
         auth_file: settings.auth_file.as_ref().map(|file| file.0.clone()),
+        tls: tls::resolve(&settings)?,
         admin: settings.admin.map(|address| address.0),
         log: settings.log.map_or(log_level(settings.verbose), |name| name.0),
         verbosity: settings.verbose.min(2),
@@ -69,6 +77,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
             dump: !settings.disable_dumping.unwrap_or(false),
         },
         prefix_delimiter: settings.prefix_delimiter.map(|delimiter| delimiter.0),
+        notifications: notifications(&settings),
         pid_file: settings.pid_file,
         queues: Queues::for_cores(cpus.len()),
         cluster,
@@ -85,18 +94,33 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     }
     config.check().map_err(|error| CliError(error.to_string()))?;
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
-    notes.extend(open_to_all(&config));
+    notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
     Ok(Resolution { config, notes })
 }
 
-/// What to know of a node whose clients need no password.
-fn open_to_all(config: &Config) -> Option<String> {
-    let address = config.listen.iter().find(|address| !address.is_loopback())?;
-    config.auth_file.is_none().then(|| {
-        format!(
+fn notifications(settings: &Settings) -> Notifications {
+    let letters = settings.notify_keyspace_events;
+    Notifications {
+        keyspace_events: letters.map(|letters| letters.0).unwrap_or_default(),
+        change_channel: settings.change_channel.clone(),
+    }
+}
+
+/// Refuses a node that lets in anybody from the network; if that `is_allowed`, returns a warning.
+fn open_to_all(config: &Config, is_allowed: bool) -> Result<Option<String>, CliError> {
+    let authenticates = config.auth_file.is_some()
+        || config.tls.as_ref().is_some_and(TlsConfig::authenticates_everybody);
+    let exposed = config.listen.iter().find(|address| !address.to_canonical().is_loopback());
+    match exposed.filter(|_| !authenticates) {
+        None => Ok(None),
+        Some(address) if is_allowed => Ok(Some(format!(
             "anyone who reaches {address} can read and change everything: --auth-file demands a password"
-        )
-    })
+        ))),
+        Some(address) => Err(CliError(format!(
+            "anyone who reaches {address} could read and change everything: give --auth-file, or --tls \
+             with --tls-ca, or accept that with --allow-anonymous"
+        ))),
+    }
 }
 
 /// TCP addresses and their one port. A unix socket alone means no TCP, as with memcached.
@@ -117,6 +141,7 @@ fn addresses(settings: &Settings) -> Result<(Vec<IpAddr>, u16), CliError> {
     let unix_only = settings.unix_socket.is_some()
         && settings.listen.is_none()
         && settings.redis_port.is_none()
+        && settings.tls_port.is_none()
         && settings.shard_ports.is_none();
     Ok(match port {
         Some(0) if unix_only => (vec![], PORT),
@@ -310,10 +335,19 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_needs_no_password_says_so_beyond_loopback() {
+    fn beyond_loopback_anybody_gets_in_only_on_request() {
         let notes = |line| resolve(settings(line), &host()).expect(line).notes;
         assert!(notes("-l 127.0.0.1,::1").is_empty());
-        assert!(notes("-l 127.0.0.1,10.0.0.1")[0].contains("reaches 10.0.0.1"));
+        assert!(notes("-l 127.0.0.1,10.0.0.1 --allow-anonymous")[0].contains("reaches 10.0.0.1"));
+        assert!(notes("-l :: -Z --tls-cert c --tls-ca a").is_empty());
+        for open in [
+            "",
+            "-Z --tls-cert c",
+            "-Z --tls-cert c --tls-ca a --tls-client-auth optional",
+            "--tls-port 1 --tls-cert c --tls-ca a",
+        ] {
+            assert!(complaint(&format!("-l :: {open}")).contains("--allow-anonymous"), "{open}");
+        }
     }
 
     #[test]

@@ -9,9 +9,9 @@ use serde::Deserialize;
 use super::key_file::KeyFile;
 use super::users_file::UsersFile;
 use super::values::{
-    CpuList, Delimiter, EvictionName, ItemSize, ListenArgument, LogName, Member, MemorySize,
-    Micros, NodeId, Port, PositiveNumber, RingHashName, Seconds, SocketAddress, UnitDuration,
-    UnixMode, list, text,
+    ClientAuthMode, CpuList, Delimiter, EventLetters, EvictionName, ItemSize, ListenArgument,
+    LogName, Member, MemorySize, Micros, NodeId, Port, PositiveNumber, RingHashName, Seconds,
+    SocketAddress, TlsVersionList, UnitDuration, UnixMode, UserFieldName, list, text,
 };
 
 /// Declares [`Settings`], so that a setting is named once.
@@ -56,6 +56,9 @@ pub struct Settings {
     #[arg(long, value_name = "PORT", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub redis_port: Option<Port>,
+    /// Show Redis' cluster mode at the Redis port: clients such as RedisCluster choose nodes by slots
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = NETWORK)]
+    pub redis_cluster: Option<bool>,
     /// First of one extra port per core; each reaches only its own core
     #[arg(long, value_name = "BASE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
@@ -75,7 +78,11 @@ pub struct Settings {
     #[arg(short = 'c', long, alias = "conn-limit", value_name = "COUNT", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub max_connections: Option<PositiveNumber>,
-    /// Memory for connection buffers [default: 64MiB]
+    /// Maximum concurrent connections to the Redis port [default: all]
+    #[arg(long, value_name = "COUNT", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub redis_connections: Option<PositiveNumber>,
+    /// Memory for connection buffers [default: 64MiB, or 4MiB per core]
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub connection_memory: Option<MemorySize>,
@@ -83,18 +90,65 @@ pub struct Settings {
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub subscriber_queue: Option<MemorySize>,
+    /// Memory for keys that clients keep the values of, to tell them of changes [default: 64MiB]
+    #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub tracking_memory: Option<MemorySize>,
     /// Close connections idle for this long [default: never]
     #[arg(long, value_name = "SECS", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub idle_timeout: Option<Seconds>,
-    /// Let in only users of this file, which has lines of the form user:password [default: everybody]
+    /// Let in only users of this file: lines of user:password, or rights in a .toml [default: everybody]
     #[arg(short = 'Y', long, value_name = "FILE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub auth_file: Option<UsersFile>,
+    /// Listen beyond loopback although clients need neither a password nor a certificate
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = NETWORK)]
+    pub allow_anonymous: Option<bool>,
     /// Serve /health, /metrics and /stats over HTTP
     #[arg(long, value_name = "ADDR:PORT", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub admin: Option<SocketAddress>,
+
+    /// Require TLS on every TCP port for clients
+    #[arg(short = 'Z', long, alias = "enable-ssl", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = TLS)]
+    pub tls: Option<bool>,
+    /// An additional port that serves all protocols over TLS [default: none]
+    #[arg(long, value_name = "PORT", help_heading = TLS)]
+    #[serde(deserialize_with = "text")]
+    pub tls_port: Option<Port>,
+    /// Require TLS on the admin port
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = TLS)]
+    pub admin_tls: Option<bool>,
+    /// PEM file with the certificate chain; of several, comma-separated, clients choose by name
+    #[arg(long, value_name = "FILE", value_delimiter = ',', help_heading = TLS)]
+    #[serde(deserialize_with = "list")]
+    pub tls_cert: Option<Vec<PathBuf>>,
+    /// PEM file with the private key of each certificate [default: the certificate's file]
+    #[arg(long, value_name = "FILE", value_delimiter = ',', help_heading = TLS)]
+    #[serde(deserialize_with = "list")]
+    pub tls_key: Option<Vec<PathBuf>>,
+    /// PEM file with the authorities that issue certificates of clients
+    #[arg(long, value_name = "FILE", help_heading = TLS)]
+    pub tls_ca: Option<PathBuf>,
+    /// PEM file with a revocation list of each authority
+    #[arg(long, value_name = "FILE", help_heading = TLS)]
+    pub tls_crl: Option<PathBuf>,
+    /// Certificates of clients: none, optional or required [default: required with an authority]
+    #[arg(long, value_name = "MODE", help_heading = TLS)]
+    #[serde(deserialize_with = "text")]
+    pub tls_client_auth: Option<ClientAuthMode>,
+    /// Log in the user whom a client's certificate names in this field: cn or san [default: nobody]
+    #[arg(long, value_name = "FIELD", help_heading = TLS)]
+    #[serde(deserialize_with = "text")]
+    pub tls_user: Option<UserFieldName>,
+    /// Accepted versions of TLS [default: 1.2,1.3]
+    #[arg(long, value_name = "LIST", help_heading = TLS)]
+    #[serde(deserialize_with = "text")]
+    pub tls_protocols: Option<TlsVersionList>,
+    /// File with a secret that lets sessions resume after a restart and at other nodes
+    #[arg(long, value_name = "FILE", help_heading = TLS)]
+    pub tls_ticket_key: Option<PathBuf>,
 
     /// Number of cores, each owning one shard of the items [default: every allowed CPU]
     #[arg(short = 't', long, alias = "threads", value_name = "COUNT", help_heading = CORES)]
@@ -150,6 +204,14 @@ pub struct Settings {
     #[arg(short = 'X', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = CLIENTS)]
     pub disable_dumping: Option<bool>,
 
+    /// Tell subscribers of changed keys as Redis does, with its letters, such as KEA [default: none]
+    #[arg(long, value_name = "LETTERS", help_heading = CLIENTS)]
+    #[serde(deserialize_with = "text")]
+    pub notify_keyspace_events: Option<EventLetters>,
+    /// Publish each change of a key in JSON on this channel [default: none]
+    #[arg(long, value_name = "NAME", help_heading = CLIENTS)]
+    pub change_channel: Option<String>,
+
     /// Character that ends a key prefix; counts requests per prefix (stats detail)
     #[arg(short = 'D', long, value_name = "CHAR", help_heading = LOG)]
     #[serde(deserialize_with = "text")]
@@ -203,7 +265,7 @@ pub struct Settings {
     #[arg(long, value_name = "COUNT", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub vnodes: Option<PositiveNumber>,
-    /// Hash function of the ring: md5 or xxh3 [default: md5]
+    /// Hash function of the ring: md5, xxh3 or slots [default: md5, with --redis-cluster slots]
     #[arg(long, value_name = "HASH", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub ring_hash: Option<RingHashName>,
@@ -219,6 +281,10 @@ pub struct Settings {
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub dead_after: Option<UnitDuration>,
+    /// Make the copies of a dead member again on others after this long; 0 for never [default: 1m]
+    #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
+    #[serde(deserialize_with = "text")]
+    pub replace_after: Option<UnitDuration>,
     /// Forget a dead member after this long [default: 10m]
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
@@ -280,6 +346,7 @@ pub struct Settings {
 }
 
 const NETWORK: &str = "Network";
+const TLS: &str = "TLS";
 const CORES: &str = "Cores";
 const ITEMS: &str = "Items";
 const CLIENTS: &str = "What clients may do";

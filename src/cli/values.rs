@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use ringlane::config::cluster::{ListedMember, is_node_id};
 use ringlane::config::size::Size;
+use ringlane::config::tls::{TlsVersions, UserField};
 use ringlane::config::{CORES_MAX, LogLevel};
 use ringlane_ring::RingHash;
 use ringlane_shard::Eviction;
+use ringlane_types::key_event::KeyspaceEvents;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 
 /// The sentence that rejects `value` for `setting`.
@@ -214,6 +216,61 @@ impl FromStr for UnitDuration {
     }
 }
 
+/// Whether clients present certificates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuthMode {
+    /// They are not asked to.
+    None,
+    /// They may.
+    Optional,
+    /// They must.
+    Required,
+}
+
+impl FromStr for ClientAuthMode {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "none" => Ok(Self::None),
+            "optional" => Ok(Self::Optional),
+            "required" => Ok(Self::Required),
+            _ => Err("is not a mode: use none, optional or required".into()),
+        }
+    }
+}
+
+/// The field of a certificate that names a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UserFieldName(pub UserField);
+
+impl FromStr for UserFieldName {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.to_ascii_lowercase().as_str() {
+            "cn" => Ok(Self(UserField::CommonName)),
+            "san" => Ok(Self(UserField::AlternativeName)),
+            _ => Err("is not a field of a certificate: use cn or san".into()),
+        }
+    }
+}
+
+/// Versions of TLS: `1.2,1.3`, or `TLSv1.2 TLSv1.3` as Redis writes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TlsVersionList(pub TlsVersions);
+
+impl FromStr for TlsVersionList {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.to_ascii_lowercase().replace("tlsv", "").replace(',', " ");
+        match text.split_whitespace().collect::<Vec<_>>()[..] {
+            ["1.2"] => Ok(Self(TlsVersions::Only12)),
+            ["1.3"] => Ok(Self(TlsVersions::Only13)),
+            ["1.2", "1.3"] | ["1.3", "1.2"] => Ok(Self(TlsVersions::Both)),
+            _ => Err("is not a list of supported versions: use 1.2, 1.3 or 1.2,1.3".into()),
+        }
+    }
+}
+
 /// The id of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeId(pub String);
@@ -282,6 +339,22 @@ impl FromStr for Delimiter {
     }
 }
 
+/// Events of keys, by Redis' letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EventLetters(pub KeyspaceEvents);
+
+impl FromStr for EventLetters {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let letters = "use K, E or both with A or some of g$xen, such as KEA or Ex";
+        match text.parse::<KeyspaceEvents>() {
+            Ok(events) if text.is_empty() || events.are_told() => Ok(Self(events)),
+            Ok(_) => Err(format!("names no channels or no events: {letters}")),
+            Err(_) => Err(format!("is not a set of events: {letters}")),
+        }
+    }
+}
+
 /// An eviction policy by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EvictionName(pub Eviction);
@@ -327,7 +400,7 @@ where
 pub fn list<'de, D, T>(deserializer: D) -> Result<Option<Vec<T>>, D::Error>
 where
     D: Deserializer<'de>,
-    T: FromStr<Err = String>,
+    T: FromStr<Err: fmt::Display>,
 {
     let text = deserializer.deserialize_any(AnyText)?;
     text.split(',').map(str::parse).collect::<Result<_, _>>().map(Some).map_err(D::Error::custom)

@@ -6,15 +6,16 @@
 
 use ringlane_types::hash::HashSecret;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::node_address::NodeAddress;
 use super::{Config, ConfigError, MIB, require};
 use ringlane_cluster::coordinator::CoordinatorSettings;
-use ringlane_cluster::frame::AuthKey;
 use ringlane_cluster::hints::HintSettings;
 use ringlane_cluster::hot_keys::HotKeySettings;
+use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::membership::{MembershipSettings, Terms};
 use ringlane_cluster::quorum::Replication;
@@ -65,7 +66,12 @@ impl Config {
         };
         let reached = advertised.map(|address| address.ip());
         let ip = reached.filter(|&ip| listens(ip)).or(named);
-        ClientEndpoint { ip, port: self.port, shard_ports: self.shard_ports }
+        ClientEndpoint {
+            ip,
+            port: self.port,
+            shard_ports: self.shard_ports,
+            redis_cluster_port: self.redis_port.filter(|_| self.redis_cluster),
+        }
     }
 }
 
@@ -91,6 +97,8 @@ pub struct ClusterConfig {
     pub members: Option<Vec<ListedMember>>,
     /// The secret shared by all nodes; `None` trusts anyone who can reach the port.
     pub key: Option<AuthKey>,
+    /// The file that held it at startup, from which a new one is read.
+    pub key_file: Option<PathBuf>,
     /// Allows listening beyond loopback without a key.
     pub insecure: bool,
     /// Hash function of the ring. The same on all nodes.
@@ -103,6 +111,9 @@ pub struct ClusterConfig {
     pub probe_period: Duration,
     /// An unresponsive member is dead after this, at least two probe periods.
     pub dead_after: Duration,
+    /// The copies of a member that has been dead for this long are made again on others until it
+    /// returns; 0 for never.
+    pub replace_after: Duration,
     /// A dead member is forgotten after this, and its ranges are reassigned.
     pub forget_after: Duration,
     /// An operation fails if its replicas have not answered after this.
@@ -174,12 +185,14 @@ impl ClusterConfig {
             join: Vec::new(),
             members: None,
             key: None,
+            key_file: None,
             insecure: false,
             ring_hash: RingHash::default(),
             points_per_weight: POINTS_PER_WEIGHT,
             replication: Replication::default(),
             probe_period: Duration::from_secs(1),
             dead_after: Duration::from_secs(3),
+            replace_after: Duration::from_secs(60),
             forget_after: Duration::from_secs(600),
             operation_timeout: Duration::from_secs(5),
             hint_bytes_max: 64 * MIB,
@@ -269,7 +282,7 @@ impl ClusterConfig {
         let periods = self.dead_after.as_millis().div_ceil(self.probe_period.as_millis());
         let join = self.known_addresses().filter_map(NodeAddress::ip).collect();
         MembershipSettings {
-            key: self.key.clone(),
+            key: self.key.clone().map(Into::into),
             probe_period: self.probe_period,
             missed_max: (periods as u32).max(2),
             forget_after: self.forget_after,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use super::{Config, ConfigError, require};
 use ringlane_protocol::Protocols;
+use ringlane_ring::RingHash;
 
 /// What a listener offers to its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +23,8 @@ impl ListenerKind {
         Self { protocols: Protocols::All, transport: TransportKind::Plain, guarded: false };
     /// Redis' protocol only.
     pub const REDIS: Self = Self { protocols: Protocols::Redis, ..Self::PLAIN };
+    /// Every protocol, over TLS.
+    pub const TLS: Self = Self { transport: TransportKind::Tls, ..Self::PLAIN };
 }
 
 /// What stands between the bytes on the wire and those of the protocol.
@@ -29,6 +32,8 @@ impl ListenerKind {
 pub enum TransportKind {
     /// Nothing.
     Plain,
+    /// TLS.
+    Tls,
     /// For tests: uses every feature of a layer.
     #[cfg(test)]
     Scrambled,
@@ -65,20 +70,39 @@ impl Config {
         ListenerKind { guarded: self.auth_file.is_some(), ..kind }
     }
 
+    /// A kind of TCP listener with the encryption that is configured for all.
+    fn encrypted(&self, kind: ListenerKind) -> ListenerKind {
+        match &self.tls {
+            Some(tls) if tls.on_all_ports => ListenerKind { transport: TransportKind::Tls, ..kind },
+            _ => kind,
+        }
+    }
+
+    /// The additional port for TLS.
+    pub fn tls_port(&self) -> Option<u16> {
+        self.tls.as_ref()?.port
+    }
+
     /// The TCP addresses at which core `core` listens: every port at each address.
     pub fn listen_addresses(&self, core: usize) -> impl Iterator<Item = ListenAddress> {
         let ports = [
             Some((self.port, Reach::Node, ListenerKind::PLAIN)),
             self.redis_port.map(|port| (port, Reach::Node, ListenerKind::REDIS)),
+            self.tls_port().map(|port| (port, Reach::Node, ListenerKind::TLS)),
             self.shard_port(core).map(|port| (port, Reach::Core, ListenerKind::PLAIN)),
         ];
         self.listen.iter().flat_map(move |&ip| {
             ports.into_iter().flatten().map(move |(port, reach, kind)| ListenAddress {
                 address: SocketAddr::new(ip, port),
                 reach,
-                kind: self.guarded(kind),
+                kind: self.guarded(self.encrypted(kind)),
             })
         })
+    }
+
+    /// Whether a listener of this kind shows Redis' cluster mode.
+    pub fn shows_redis_cluster(&self, kind: ListenerKind) -> bool {
+        self.redis_cluster && kind.protocols == Protocols::Redis
     }
 
     /// The addresses of all cores, each once.
@@ -116,6 +140,31 @@ impl Config {
                 format!("Redis port {port} is also the port for all protocols: use another")
             })?;
         }
+        if let Some(port) = self.tls_port() {
+            require(port != 0, || "TLS port 0 cannot be listened on: omit it for none".into())?;
+            require(port != self.port && Some(port) != self.redis_port, || {
+                format!(
+                    "TLS port {port} is in use for clients: use another, or --tls for all ports"
+                )
+            })?;
+        }
+        require(!self.redis_cluster || self.redis_port.is_some(), || {
+            "Redis' cluster mode is that of the Redis port, but there is none: give one".into()
+        })?;
+        let hash = self.cluster.as_ref().map_or(RingHash::Slots, |cluster| cluster.ring_hash);
+        require(!self.redis_cluster || hash == RingHash::Slots, || {
+            let hash = hash.name();
+            format!("Redis' cluster mode needs --ring-hash slots on all nodes, not {hash}")
+        })?;
+        if let Some(count) = self.redis_connections_max {
+            require(self.redis_port.is_some(), || {
+                format!("{count} connections to a Redis port, but there is none: give one")
+            })?;
+            require((1..=self.connections_max).contains(&count), || {
+                let all = self.connections_max;
+                format!("the Redis port cannot have {count} of {all} connections: allow 1 to {all}")
+            })?;
+        }
         if let Some(base) = self.shard_ports {
             let last = base as usize + self.core_count() - 1;
             require(base != 0 && last <= u16::MAX as usize, || {
@@ -124,7 +173,7 @@ impl Config {
                      base than {base}"
                 )
             })?;
-            for port in [Some(self.port), self.redis_port].into_iter().flatten() {
+            for port in [Some(self.port), self.redis_port, self.tls_port()].into_iter().flatten() {
                 require(port < base || port as usize > last, || {
                     format!(
                         "port {port} is also one of the shard ports {base} to {last}: use another \
@@ -171,6 +220,26 @@ mod tests {
         assert_eq!(config.client_addresses().len(), 8);
         assert!(config.is_client_address("0.0.0.0:12001".parse().unwrap()));
         assert!(!config.is_client_address("127.0.0.1:12002".parse().unwrap()));
+    }
+
+    #[test]
+    fn the_redis_port_has_some_of_the_connections() {
+        for (redis_port, count, is_possible) in [
+            (Some(1), 1, true),
+            (Some(1), 9, true),
+            (Some(1), 0, false),
+            (Some(1), 10, false),
+            (None, 1, false),
+        ] {
+            let redis_connections_max = Some(count);
+            let config = Config {
+                redis_port,
+                redis_connections_max,
+                connections_max: 9,
+                ..Config::default()
+            };
+            assert_eq!(config.check().is_ok(), is_possible, "{redis_port:?} {count}");
+        }
     }
 
     #[test]

@@ -14,16 +14,19 @@ use std::time::Duration;
 pub mod cluster;
 pub mod listener;
 pub mod node_address;
+pub mod notifications;
 pub mod size;
+pub mod tls;
 
 pub use cluster::ClusterConfig;
 pub use listener::{ListenerKind, Reach, TransportKind};
+use notifications::Notifications;
 use ringlane_protocol::Limits;
-use ringlane_pubsub::PubSubLimits;
 use ringlane_shard::{Eviction, ShardConfig};
 use ringlane_types::key::Database;
 use ringlane_types::users::Users;
 use size::Size;
+use tls::TlsConfig;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -41,10 +44,14 @@ pub const CORE_MEMORY_BYTES_MAX: u64 = 32 * GIB;
 pub const ITEM_BYTES_MAX_RANGE: (u64, u64) = (KIB, GIB);
 /// Default maximum of concurrent connections, as far as the open file limit allows.
 pub const CONNECTIONS_MAX: u32 = 10_000;
+/// Default memory for keys whose values clients keep, in bytes.
+pub const TRACKING_MEMORY_BYTES: u64 = 64 * MIB;
 /// Default memory for connection buffers in bytes.
 pub const CONNECTION_MEMORY_BYTES: u64 = 64 * MIB;
 /// Minimum of it per core in bytes: one answer of the default item size limit.
 pub const CORE_CONNECTION_MEMORY_BYTES_MIN: u64 = MIB;
+/// What each core has of it by default at least: room for several values of the default maximum size.
+pub const CORE_CONNECTION_MEMORY_BYTES: u64 = 4 * MIB;
 /// Maximum number of cores of one node.
 pub const CORES_MAX: usize = 256;
 /// Maximum connections of a node: half of the slots that the net ring's 24 bits can number; the
@@ -64,6 +71,9 @@ pub struct Config {
     pub port: u16,
     /// A TCP port of the listen addresses that speaks Redis' protocol only.
     pub redis_port: Option<u16>,
+    /// Whether that port shows Redis' cluster mode: clients are told which node answers for which slots. In
+    /// a cluster the ring hash must be `slots`.
+    pub redis_cluster: bool,
     /// First of one extra TCP port per core that reaches only that core: core `i` has this + `i`.
     pub shard_ports: Option<u16>,
     /// Unix socket for clients on the same host.
@@ -88,15 +98,22 @@ pub struct Config {
     pub default_ttl: Option<Duration>,
     /// Concurrent connections of the whole node. One more gets an error and is closed.
     pub connections_max: u32,
+    /// How many of them may be to [`Config::redis_port`], so that its clients leave some to others. `None`
+    /// is all.
+    pub redis_connections_max: Option<u32>,
     /// Memory in bytes for connection buffers: unsent answers, values in transit from other cores,
     /// values being received for them, buffered input. Each core has an equal share. When it is
     /// used up, long answers wait, long values are refused, and connections that hold some but make
     /// no progress for a second are closed.
     pub connection_memory_bytes: u64,
+    /// Memory in bytes for keys whose values clients keep. With more, they are told to forget some.
+    pub tracking_memory_bytes: u64,
     /// A connection that has sent nothing for this long is closed. `None` disables it.
     pub idle_timeout: Option<Duration>,
     /// Users who may log in. `None` lets everybody do everything.
     pub auth_file: Option<AuthFile>,
+    /// `None` if no port is encrypted.
+    pub tls: Option<TlsConfig>,
     /// Longest busy-poll of a core after its last work before it sleeps; zero sleeps at once. An
     /// upper bound: a core polls only while requests arrive often enough for it to pay off.
     pub busy_poll: Duration,
@@ -111,6 +128,8 @@ pub struct Config {
     /// Requests are counted per key prefix, which ends at this byte, from startup. `None` counts
     /// them by `:` once a client enables it.
     pub prefix_delimiter: Option<u8>,
+    /// What subscribers are told of changed keys.
+    pub notifications: Notifications,
     /// File that holds the process id while the node runs.
     pub pid_file: Option<PathBuf>,
     /// Bounds of every queue and buffer.
@@ -231,6 +250,7 @@ impl Default for Config {
             listen: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)],
             port: PORT,
             redis_port: None,
+            redis_cluster: false,
             shard_ports: None,
             unix_socket: None,
             backlog: 1024,
@@ -242,15 +262,19 @@ impl Default for Config {
             databases: Database::COUNT_MAX as u8,
             default_ttl: None,
             connections_max: CONNECTIONS_MAX,
+            redis_connections_max: None,
             connection_memory_bytes: CONNECTION_MEMORY_BYTES,
+            tracking_memory_bytes: TRACKING_MEMORY_BYTES,
             idle_timeout: None,
             auth_file: None,
+            tls: None,
             busy_poll: Duration::from_micros(50),
             admin: None,
             log: LogLevel::Info,
             verbosity: 0,
             permissions: Permissions::default(),
             prefix_delimiter: None,
+            notifications: Notifications::default(),
             pid_file: None,
             queues: Queues::default(),
             cluster: None,
@@ -312,19 +336,20 @@ impl Config {
         }
     }
 
-    /// The limits of each core's subscriptions.
-    pub fn pubsub(&self) -> PubSubLimits {
-        PubSubLimits {
-            table_bytes_max: self.queues.subscription_bytes_max as usize,
-            patterns_max: self.queues.patterns_max as usize,
-            subscriber_bytes_max: self.queues.subscriber_bytes_max as usize,
-            waiting_bytes_max: self.core_connection_memory() / 4,
-        }
+    /// Bytes of the keys for whose elements clients of a core may wait. Beyond, a wait for many is refused.
+    pub fn wait_bytes_max(&self) -> usize {
+        self.core_connection_memory() / 4
     }
 
     /// Connections of a core that may have yet to log in. When there are more, the oldest is closed.
     pub fn strangers_max(&self) -> usize {
         (self.connections_max as usize / 2 / self.core_count()).max(1)
+    }
+
+    /// Whether the node knows passwords or keys.
+    pub fn has_secrets(&self) -> bool {
+        let has_cluster_key = self.cluster.as_ref().is_some_and(|cluster| cluster.key.is_some());
+        self.auth_file.is_some() || self.tls.is_some() || has_cluster_key
     }
 
     /// The port that reaches only core `core`, if shard ports are configured.
@@ -504,85 +529,4 @@ impl LogLevel {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn complaint(config: Config) -> String {
-        config.check().expect_err("must be refused").to_string()
-    }
-
-    #[test]
-    fn the_defaults_and_the_tiny_configuration_are_valid() {
-        assert_eq!(Config::default().check(), Ok(()));
-        assert_eq!(Config::tiny().check(), Ok(()));
-    }
-
-    #[test]
-    fn a_refusal_names_the_value_and_the_fix() {
-        let text = complaint(Config { item_bytes_max: 512, ..Config::default() });
-        assert!(text.contains("512B") && text.contains("1KiB"), "{text}");
-        let text = complaint(Config { memory_bytes: 5 * MIB, cpus: vec![0; 3], ..Config::tiny() });
-        assert!(text.contains("5MiB") && text.contains("6MiB"), "{text}");
-        let text = complaint(Config { memory_bytes: 100 * GIB, ..Config::default() });
-        assert!(text.contains("100GiB") && text.contains("32GiB"), "{text}");
-    }
-
-    #[test]
-    fn an_item_may_take_half_a_cores_memory_at_most() {
-        let config = Config { memory_bytes: 8 * MIB, item_bytes_max: 2 << 20, ..Config::default() };
-        let two_cores = Config { cpus: vec![0, 1], ..config.clone() };
-        assert_eq!(two_cores.check(), Ok(()));
-        let text = complaint(Config { cpus: vec![0, 1, 2], ..config });
-        assert!(text.contains("2MiB") && text.contains("12MiB"), "{text}");
-    }
-
-    #[test]
-    fn shard_ports_must_fit_and_leave_the_main_port_alone() {
-        let cores =
-            |base| Config { cpus: vec![0, 1, 2, 3], shard_ports: Some(base), ..Config::default() };
-        assert_eq!(cores(12000).check(), Ok(()));
-        assert_eq!(cores(65532).check(), Ok(()));
-        assert!(complaint(cores(65533)).contains("65536"));
-        assert!(complaint(cores(11210)).contains("11211"));
-        assert_eq!(cores(12000).shard_port(3), Some(12003));
-    }
-
-    #[test]
-    fn the_admin_address_must_not_be_one_of_the_clients() {
-        let admin = |address: &str| Config {
-            admin: Some(address.parse().expect("an address")),
-            shard_ports: Some(12000),
-            ..Config::default()
-        };
-        assert_eq!(admin("127.0.0.1:9000").check(), Ok(()));
-        assert_eq!(admin("127.0.0.2:11211").check(), Ok(()));
-        for taken in ["127.0.0.1:11211", "0.0.0.0:11211", "127.0.0.1:12000"] {
-            assert!(complaint(admin(taken)).contains(taken), "{taken}");
-        }
-    }
-
-    #[test]
-    fn something_must_be_listened_on() {
-        let deaf = Config { listen: vec![], ..Config::default() };
-        assert!(complaint(deaf.clone()).contains("nothing to listen on"));
-        let unix_socket = Some(UnixSocket { path: "/tmp/r".into(), mode: 0o700 });
-        assert_eq!(Config { unix_socket, ..deaf }.check(), Ok(()));
-    }
-
-    #[test]
-    fn mesh_rings_stay_below_their_total_until_they_reach_the_least_size() {
-        assert_eq!(Queues::for_cores(1).mesh_ring_bytes, 256 << 10);
-        for cores in [2usize, 16, 17, 32, 45] {
-            let ring = Queues::for_cores(cores).mesh_ring_bytes as u64;
-            assert!(ring * (cores * (cores - 1)) as u64 <= 64 * MIB, "{cores} cores: {ring}");
-            assert_eq!(Queues::for_cores(cores).check(), Ok(()));
-        }
-        assert_eq!(Queues::for_cores(CORES_MAX).mesh_ring_bytes, 32 << 10);
-    }
-
-    #[test]
-    fn names_stand_in_the_order_of_the_variants() {
-        assert!(LogLevel::NAMES.iter().all(|&(name, level)| level.name() == name));
-        assert!(Eviction::NAMES.iter().all(|&(name, policy)| policy.name() == name));
-    }
-}
+mod tests;

@@ -1,0 +1,67 @@
+//! How a connection to a running node is made: plain, or with TLS.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use ringlane::config::tls::CertificateFiles;
+use ringlane::server::tls::pem_files;
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+
+/// Longest wait for an answer; a healthy node answers within milliseconds.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A connection.
+pub(super) trait Stream: Read + Write {}
+impl<T: Read + Write> Stream for T {}
+
+/// What connecting takes besides an address.
+#[derive(Args, Debug)]
+pub(super) struct Dialling {
+    /// Use TLS, and trust the authorities in this PEM file
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+    /// PEM file with a client certificate, where the node wants one
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_cert: Option<PathBuf>,
+    /// PEM file with its private key [default: the certificate's file]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+}
+
+impl Dialling {
+    /// Connects to `HOST:PORT`. With TLS the node's certificate must be valid for that host.
+    pub(super) fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
+        let unresolved = || io::Error::other("the name has no address");
+        let target = address.to_socket_addrs()?.next().ok_or_else(unresolved)?;
+        let mut socket = TcpStream::connect_timeout(&target, PATIENCE)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        let Some(authorities) = &self.tls_ca else { return Ok(Box::new(socket)) };
+        let config = self.tls_config(authorities).map_err(io::Error::other)?;
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let tls = ClientConnection::new(Arc::new(config), name.map_err(io::Error::other)?);
+        let mut tls = tls.map_err(io::Error::other)?;
+        let failed = |error| io::Error::other(format!("the TLS handshake failed: {error}"));
+        tls.complete_io(&mut socket).map_err(failed)?;
+        Ok(Box::new(StreamOwned::new(tls, socket)))
+    }
+
+    fn tls_config(&self, authorities: &Path) -> Result<ClientConfig, String> {
+        let authorities = pem_files::authorities(authorities)?;
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has ciphers for them")
+            .with_root_certificates(authorities);
+        let Some(chain) = self.tls_cert.clone() else { return Ok(config.with_no_client_auth()) };
+        let key = self.tls_key.clone().unwrap_or_else(|| chain.clone());
+        let own = pem_files::certified_key(&CertificateFiles { chain, key })?;
+        Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+    }
+}

@@ -1,0 +1,27 @@
+//! What subscribers are told, and how much of it may wait for them.
+
+use super::Config;
+use ringlane_pubsub::PubSubLimits;
+use ringlane_types::key_event::KeyspaceEvents;
+
+/// Messages of the node about changed keys, for those who keep values or wait for something.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Notifications {
+    /// Redis' keyspace notifications; clients can choose others.
+    pub keyspace_events: KeyspaceEvents,
+    /// A channel that tells of each change in JSON.
+    pub change_channel: Option<String>,
+}
+
+impl Config {
+    /// The limits of each core's subscriptions.
+    pub fn pubsub(&self) -> PubSubLimits {
+        PubSubLimits {
+            table_bytes_max: self.queues.subscription_bytes_max as usize,
+            tracked_bytes_max: (self.tracking_memory_bytes / self.core_count() as u64) as usize,
+            patterns_max: self.queues.patterns_max as usize,
+            subscriber_bytes_max: self.queues.subscriber_bytes_max as usize,
+            waiting_bytes_max: self.core_connection_memory() / 4,
+        }
+    }
+}
