@@ -4,7 +4,7 @@ use super::{Emit, Snapshot, emit};
 use ringlane_shard::ClassStats;
 
 /// `stats items`: classes that hold items.
-pub fn items(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+pub(super) fn items(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     for class in merged(snapshot).iter().filter(|class| class.number > 0) {
         let number = class.class;
         let mut figure = |name: &str, value: u64| {
@@ -42,7 +42,7 @@ pub fn items(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
 }
 
 /// `stats slabs`: classes that have pages, and two totals.
-pub fn slabs(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+pub(super) fn slabs(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let classes = merged(snapshot);
     for class in classes.iter().filter(|class| class.total_pages > 0) {
         let number = class.class;

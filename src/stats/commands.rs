@@ -4,7 +4,7 @@
 use super::{Emit, Snapshot};
 
 /// Renders every command that has been called or refused, and the errors that were answered.
-pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let commands = snapshot.commands();
     for command in commands.commands() {
         let name = format!("{}:{}", command.protocol, command.name.to_lowercase());

@@ -4,7 +4,7 @@ use super::{Emit, Snapshot};
 
 /// Renders every core. Requests are those of the core's own connections; a request forwarded to
 /// another core counts there as served.
-pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     for (number, core) in snapshot.cores.iter().enumerate() {
         let mut figure = |name: &str, value: u128| {
             emit(format_args!("core:{number}:{name}"), format_args!("{value}"));
@@ -24,6 +24,7 @@ pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         figure("connection_bytes_peak", core.connection_bytes_peak.into());
         figure("stalled_kicks", core.connections.stalled_kicks.into());
         figure("uploads_refused", core.connections.uploads_refused.into());
+        figure("strangers_closed", core.connections.strangers_closed.into());
         figure("requests", requests.into());
         figure("forwarded", core.forwarded_requests.into());
         figure("served", core.served_requests.into());

@@ -12,7 +12,7 @@ use ringlane_shard::counters::Counters;
 
 /// Renders all names.
 #[expect(clippy::too_many_lines, reason = "one row per statistic")]
-pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let mut count = Counters::default();
     let mut conn = ConnectionCounters::default();
     for core in snapshot.cores {
@@ -20,7 +20,6 @@ pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         conn.add(&core.connections);
     }
     let process = snapshot.process;
-    let config = snapshot.config;
     let curr_connections = snapshot.sum(|core| core.curr_connections);
     let index_buckets = snapshot.sum(|core| core.gauges.buckets);
     emit! { emit:
@@ -32,7 +31,7 @@ pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         pointer_size = usize::BITS,
         rusage_user = Micros(process.user),
         rusage_system = Micros(process.system),
-        max_connections = config.connections_max,
+        max_connections = snapshot.connections_max(),
         curr_connections = curr_connections,
         total_connections = conn.total_connections,
         rejected_connections = conn.rejected_connections,
@@ -70,15 +69,23 @@ pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         auth_cmds = conn.auth_cmds,
         auth_errors = conn.auth_errors,
     }
+    if let Some(expiry) = snapshot.certificate_expiry {
+        emit! { emit:
+            ssl_new_sessions = conn.tls_handshakes - conn.tls_resumptions,
+            ssl_resumed_sessions = conn.tls_resumptions,
+            ssl_handshake_errors = conn.tls_handshake_errors,
+            ssl_cert_expiry = expiry,
+        }
+    }
     // Present only with an idle timeout, as in memcached.
-    if config.idle_timeout.is_some() {
+    if snapshot.idle_timeout_seconds() > 0 {
         emit! { emit: idle_kicks = conn.idle_kicks, }
     }
     emit! { emit:
         bytes_read = conn.bytes_read,
         bytes_written = conn.bytes_written,
         limit_maxbytes = snapshot.memory_bytes(),
-        accepting_conns = u8::from(curr_connections < u64::from(config.connections_max)),
+        accepting_conns = u8::from(curr_connections < u64::from(snapshot.connections_max())),
         listen_disabled_num = 0,
         time_in_listen_disabled_us = 0,
         threads = snapshot.cores.len(),

@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use super::cluster::{ClusterView, health};
 use super::json;
+use ringlane_cluster::governor::MemberStatus;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
 
@@ -67,8 +68,7 @@ fn judge(
     if view.epoch == 0 {
         return (NodeStatus::Forming, view.awaits.clone());
     }
-    let needed = usize::from(replication.write_quorum().max(replication.read_quorum()));
-    let alive = view.members.iter().filter(|member| member.health != Health::Dead).count();
+    let (alive, needed) = alive_and_needed(view, replication);
     if alive < needed {
         let reason = format!("{alive} members are alive, requests need {needed}");
         return (NodeStatus::NoQuorum, Some(reason));
@@ -76,10 +76,17 @@ fn judge(
     (NodeStatus::Ok, None)
 }
 
+/// How many members can answer requests, and how many these need.
+pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize, usize) {
+    let needed = usize::from(replication.write_quorum().max(replication.read_quorum()));
+    let holds_keys =
+        |member: &&MemberStatus| member.weight.is_some() && member.health != Health::Dead;
+    (view.members.iter().filter(holds_keys).count(), needed)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_cluster::governor::MemberStatus;
     use ringlane_cluster::identity::{Boot, NodeKey};
 
     fn member(id: &str, health: Health) -> MemberStatus {
@@ -112,6 +119,8 @@ mod tests {
         let reason = "\"reason\":\"1 members are alive, requests need 2\"";
         let text = format!("{{\"status\":\"no quorum\",{reason},\"members\":{}", listed("dead"));
         assert_eq!(page(&view), (NodeStatus::NoQuorum, text));
+        view.members[1] = MemberStatus { weight: None, ..member("b\"", Health::Alive) };
+        assert_eq!(page(&view).0, NodeStatus::NoQuorum, "who is about to join holds no keys");
         let forming =
             ClusterView { awaits: Some("waiting for b".into()), ..ClusterView::default() };
         let text = "{\"status\":\"forming\",\"reason\":\"waiting for b\",\"members\":[]}\n";

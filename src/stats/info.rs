@@ -10,8 +10,9 @@ use ringlane_shard::Eviction;
 use ringlane_shard::counters::Counters;
 use ringlane_types::key::Database;
 
-/// The release of Redis whose protocol and commands are followed.
-pub const REDIS_VERSION: &str = "7.2.4";
+/// The release of Redis whose protocol and commands are followed. redis-py keeps values only with one from
+/// 7.4 on.
+pub const REDIS_VERSION: &str = "7.4.0";
 
 type Section = fn(&Snapshot<'_>, &mut String);
 
@@ -63,12 +64,17 @@ macro_rules! lines {
     };
 }
 
+/// How Redis calls what a client sees.
+pub fn mode_name(redis_cluster: bool) -> &'static str {
+    if redis_cluster { "cluster" } else { "standalone" }
+}
+
 fn server(snapshot: &Snapshot<'_>, text: &mut String) {
     let uptime = snapshot.process.uptime.as_secs();
     lines! { text:
         redis_version = REDIS_VERSION,
         ringlane_version = env!("CARGO_PKG_VERSION"),
-        redis_mode = if snapshot.cluster.is_some() { "cluster" } else { "standalone" },
+        redis_mode = mode_name(snapshot.redis_cluster),
         os = std::env::consts::OS,
         arch_bits = usize::BITS,
         process_id = snapshot.process.pid,
@@ -83,8 +89,9 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
 fn clients(snapshot: &Snapshot<'_>, text: &mut String) {
     lines! { text:
         connected_clients = snapshot.sum(|core| core.curr_connections),
-        maxclients = snapshot.config.connections_max,
+        maxclients = snapshot.connections_max(),
         pubsub_clients = snapshot.sum(|core| core.subscribers),
+        tracking_clients = snapshot.sum(|core| core.trackers),
     }
 }
 
@@ -148,6 +155,7 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
         evicted_keys = count.evictions,
         keyspace_hits = count.get_hits,
         keyspace_misses = count.get_misses,
+        tracking_total_keys = snapshot.sum(|core| core.tracked_keys),
         client_output_buffer_limit_disconnections =
             snapshot.sum(|core| core.messages.subscribers_ended),
     }
@@ -189,9 +197,8 @@ fn errors(snapshot: &Snapshot<'_>, text: &mut String) {
     }
 }
 
-fn cluster(_: &Snapshot<'_>, text: &mut String) {
-    // Redis' cluster protocol, which redirects clients; nodes here forward for them.
-    lines! { text: cluster_enabled = 0, }
+fn cluster(snapshot: &Snapshot<'_>, text: &mut String) {
+    lines! { text: cluster_enabled = u8::from(snapshot.redis_cluster), }
 }
 
 fn keyspace(snapshot: &Snapshot<'_>, text: &mut String) {

@@ -9,13 +9,14 @@ use super::{Snapshot, Topic, render as render_topic};
 
 /// Topics of the object with their names. Sizes are omitted, since counting them means visiting
 /// every item.
-const TOPICS: [(&str, Topic); 6] = [
+const TOPICS: [(&str, Topic); 7] = [
     ("general", Topic::General),
     ("settings", Topic::Settings),
     ("items", Topic::Items),
     ("slabs", Topic::Slabs),
     ("conns", Topic::Connections),
     ("cores", Topic::Cores),
+    ("cluster", Topic::Cluster),
 ];
 
 /// Renders all topics.

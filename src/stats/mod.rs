@@ -7,10 +7,11 @@
 //! value is a constant. Ringlane's own statistics are under `stats cores`, so that tools that count
 //! memcached's names are not surprised.
 
-use std::fmt::Arguments;
+use std::fmt::{Arguments, Write};
 use std::time::Duration;
 
 use crate::config::Config;
+use ringlane_cluster::hot_keys::HotKey;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_pubsub::MessageCounters;
@@ -22,17 +23,22 @@ use ringlane_types::time::Instant;
 
 mod classes;
 mod cluster;
+mod cluster_figures;
 mod commands;
 mod connections;
 mod cores;
 mod general;
 pub mod health;
+mod hot_keys;
 pub mod info;
 pub mod json;
+mod kind;
 pub mod prometheus;
 mod settings;
+pub mod slot_map;
 
-pub use cluster::{ClusterView, CoreClusterStats, LinkCounters, RingNodeView};
+pub use cluster::{ClusterView, GossipBytes, RingNodeView};
+pub use cluster_figures::{CoreClusterStats, LinkCounters};
 pub use connections::{
     ConnectionAddress, ConnectionState, ConnectionStats, render as render_connections,
 };
@@ -65,8 +71,17 @@ counters! {
         auth_cmds,
         /// Failed authentication attempts.
         auth_errors,
-        /// Connections closed because they had not logged in in time, or had to make room for others.
-        login_timeouts,
+        /// Requests refused because their user lacked a right.
+        access_denials,
+        /// Connections closed because they had not finished their handshake and logged in in time, had to make
+        /// room for others, or left too many answers unread.
+        strangers_closed,
+        /// Successful TLS handshakes of clients.
+        tls_handshakes,
+        /// TLS handshakes that resumed a session.
+        tls_resumptions,
+        /// Failed TLS handshakes of clients.
+        tls_handshake_errors,
     }
 }
 
@@ -83,6 +98,10 @@ pub struct CoreStats {
     pub messages: MessageCounters,
     /// Connections that have subscribed to channels.
     pub subscribers: u64,
+    /// Connections that are told of changes of keys.
+    pub trackers: u64,
+    /// Keys of whose changes they are told because they have read them.
+    pub tracked_keys: u64,
     /// Current state of its shard.
     pub gauges: Gauges,
     /// Live items of each of its databases.
@@ -117,6 +136,8 @@ pub struct CoreStats {
     pub stale_completions: u64,
     /// Time spent waiting for work, polling included.
     pub idle: Duration,
+    /// The keys that its connections ask for most.
+    pub asked_keys: Vec<HotKey>,
     /// Its cluster statistics, on a node of a cluster.
     pub cluster: Option<Box<CoreClusterStats>>,
 }
@@ -149,18 +170,33 @@ pub struct Snapshot<'a> {
     pub verbosity: u32,
     /// Time of the last flush_all, or zero: items written before it are invalid.
     pub flushed_at: Instant,
+    /// When the first of the TLS certificates expires, in Unix seconds.
+    pub certificate_expiry: Option<u64>,
     /// All cores, in order.
     pub cores: &'a [CoreStats],
     /// The members, on a node of a cluster.
     pub cluster: Option<&'a ClusterView>,
     /// Listeners and connections; needed for [`Topic::Connections`] only.
     pub connections: &'a [ConnectionStats],
+    /// Whether the client that asks sees Redis' cluster mode.
+    pub redis_cluster: bool,
 }
 
 impl Snapshot<'_> {
     /// Current memory limit for items in bytes.
     fn memory_bytes(&self) -> u64 {
         self.knobs.memory_bytes.unwrap_or(self.config.memory_bytes)
+    }
+
+    /// Current limit of connections.
+    fn connections_max(&self) -> u32 {
+        self.knobs.connections_max.unwrap_or(self.config.connections_max)
+    }
+
+    /// Seconds after which idle connections are closed now, 0 for never.
+    fn idle_timeout_seconds(&self) -> u64 {
+        let configured = self.config.idle_timeout.map_or(0, |timeout| timeout.as_secs());
+        self.knobs.idle_timeout_seconds.map_or(configured, u64::from)
     }
 
     /// The commands of all cores.
@@ -197,7 +233,7 @@ pub enum Topic {
     Commands,
     /// `cluster`: members and the traffic between them.
     Cluster,
-    /// `hotkeys`: keys of other nodes that are requested very often here.
+    /// `hotkeys`: keys that clients of this node ask for very often.
     HotKeys,
     /// `reset`: nothing to render; resets counters to zero.
     Reset,
@@ -234,6 +270,11 @@ impl Topic {
             _ => return None,
         })
     }
+
+    /// Whether it renders anything, rather than being a command.
+    pub fn is_shown(self) -> bool {
+        !matches!(self, Topic::Reset | Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage)
+    }
 }
 
 /// Receives one name and its value.
@@ -251,9 +292,18 @@ pub fn render(topic: Topic, snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         Topic::Cores => cores::render(snapshot, emit),
         Topic::Commands => commands::render(snapshot, emit),
         Topic::Cluster => cluster::render(snapshot, emit),
-        Topic::HotKeys => cluster::render_hot_keys(snapshot, emit),
+        Topic::HotKeys => hot_keys::render(snapshot, emit),
         Topic::Reset | Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage => {}
     }
+}
+
+/// Renders a topic as text: a line for each name, with its value behind a space.
+pub fn lines(topic: Topic, snapshot: &Snapshot<'_>) -> String {
+    let mut text = String::new();
+    render(topic, snapshot, &mut |name, value| {
+        writeln!(text, "{name} {value}").expect("a string takes everything");
+    });
+    text
 }
 
 /// Emits fixed names with their values.

@@ -7,11 +7,14 @@
 
 use std::fmt::{Display, Write};
 
-use super::{ConnectionCounters, CoreStats, MessageCounters, Snapshot, classes};
-use ringlane_protocol::command_stats::CommandFigures;
+use super::kind::Kind;
+use super::{ConnectionCounters, CoreStats, MessageCounters, Snapshot, classes, hot_keys};
+use ringlane_protocol::command_stats::CommandTotals;
 use ringlane_shard::counters::Counters;
 use ringlane_shard::{ClassStats, Gauges};
 use ringlane_types::key::Database;
+
+mod cluster;
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -24,15 +27,8 @@ pub fn render(snapshot: &Snapshot<'_>) -> String {
     per_command(snapshot, &mut page);
     per_core(snapshot, &mut page);
     per_class(snapshot, &mut page);
+    cluster::render(snapshot, &mut page);
     page.text
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Only increases, except when statistics are reset. Its name ends in `_total`.
-    Counter,
-    /// Goes up and down.
-    Gauge,
 }
 
 struct Page {
@@ -80,8 +76,31 @@ fn node(snapshot: &Snapshot<'_>, page: &mut Page) {
         "Connections that have subscribed to channels.",
         snapshot.sum(|core| core.subscribers),
     );
-    gauge("connections_max", "Limit of concurrent connections.", u64::from(config.connections_max));
+    gauge(
+        "tracking_clients",
+        "Connections that are told of changes of keys.",
+        snapshot.sum(|core| core.trackers),
+    );
+    gauge(
+        "tracked_keys",
+        "Keys of whose changes clients are told because they have read them.",
+        snapshot.sum(|core| core.tracked_keys),
+    );
+    gauge(
+        "connections_max",
+        "Limit of concurrent connections.",
+        u64::from(snapshot.connections_max()),
+    );
+    if let Some(expiry) = snapshot.certificate_expiry {
+        let help = "When the first of the TLS certificates expires.";
+        gauge("tls_certificate_expiry_timestamp_seconds", help, expiry);
+    }
     page.single("uptime_seconds", Kind::Gauge, "Time since startup.", Seconds(process.uptime));
+    let (hot_keys, hottest) = hot_keys::summary(snapshot);
+    let help = "Keys that clients of this node ask for very often.";
+    page.single("hot_keys", Kind::Gauge, help, hot_keys);
+    let help = "Requests per second for the hottest key.";
+    page.single("hottest_key_requests_per_second", Kind::Gauge, help, format_args!("{hottest:.1}"));
     let user = Seconds(process.user);
     page.single("cpu_user_seconds", Kind::Counter, "CPU time in user mode.", user);
     let system = Seconds(process.system);
@@ -126,7 +145,7 @@ fn counter_name(name: &'static str) -> &'static str {
 
 /// Figures per command.
 fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
-    type Figure = (&'static str, &'static str, fn(&CommandFigures) -> f64);
+    type Figure = (&'static str, &'static str, fn(&CommandTotals) -> f64);
     const FIGURES: [Figure; 4] = [
         ("calls", "Calls of the command.", |command| command.calls as f64),
         ("rejected", "Commands refused for their form.", |command| command.rejected as f64),

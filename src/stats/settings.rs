@@ -8,7 +8,7 @@ use ringlane_shard::Eviction;
 
 /// Renders all settings. Those without meaning here have the value for "off".
 #[expect(clippy::too_many_lines, reason = "one row per setting")]
-pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let config = snapshot.config;
     let knobs = snapshot.knobs;
     let mut listen = String::new();
@@ -27,7 +27,7 @@ pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let umask = config.unix_socket.as_ref().map_or(0o700, |socket| socket.mode);
     emit! { emit:
         maxbytes = snapshot.memory_bytes(),
-        maxconns = config.connections_max,
+        maxconns = snapshot.connections_max(),
         tcpport = if config.listen.is_empty() { 0 } else { config.port },
         udpport = 0,
         inter = Given((!listen.is_empty()).then_some(&listen)),
@@ -72,14 +72,14 @@ pub fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         warm_max_factor = Hundredths(knobs.warm_age_hundredths),
         temp_lru = yes(knobs.temporary_ttl.is_some()),
         temporary_ttl = knobs.temporary_ttl.unwrap_or(61),
-        idle_timeout = config.idle_timeout.map_or(0, |span| span.as_secs()),
+        idle_timeout = snapshot.idle_timeout_seconds(),
         watcher_logbuf_size = 0,
         worker_logbuf_size = 0,
         read_buf_mem_limit = 0,
         track_sizes = "no",
         inline_ascii_response = "no",
         slab_automove_freeratio = Thousandths(knobs.automove_free_ratio_myriadths / 10),
-        ssl_enabled = "no",
+        ssl_enabled = yes(config.tls.is_some()),
         num_napi_ids = "(null)",
         memory_file = "(null)",
         client_flags_size = 4,

@@ -1,4 +1,11 @@
+use std::net::SocketAddr;
+
 use super::*;
+use crate::config::ClusterConfig;
+use ringlane_cluster::breaker::BreakerState;
+use ringlane_cluster::governor::MemberStatus;
+use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::membership::Health;
 use ringlane_protocol::Decoder;
 use std::collections::HashSet;
 
@@ -70,9 +77,11 @@ fn with_snapshot(change: impl FnOnce(&mut Vec<CoreStats>), look: impl FnOnce(&Sn
         config: &Config::default(),
         knobs: &MemcachedKnobs::default(),
         verbosity: 1,
+        certificate_expiry: None,
         flushed_at: Instant::from_millis(1_699_999_990_000),
         cores: &cores,
         connections: &connections,
+        redis_cluster: false,
     };
     look(&snapshot);
 }
@@ -255,43 +264,92 @@ fn prometheus_reads_sums_and_then_cores_and_classes_one_by_one() {
     );
 }
 
+/// Shows `look` the snapshot of a node in a cluster of three, one of which is dead and one forgotten.
+fn with_cluster(look: impl FnOnce(&Snapshot<'_>)) {
+    let address: SocketAddr = "127.0.0.1:7000".parse().expect("an address");
+    let config = Config { cluster: Some(ClusterConfig::new(address)), ..Config::default() };
+    let member = |id: &str, health, weight, settled| MemberStatus {
+        id: id.into(),
+        key: NodeKey::of(id),
+        boot: Boot(1),
+        link: address,
+        health,
+        weight,
+        epoch: 3,
+        settled,
+    };
+    let members = vec![
+        member("a\"", Health::Alive, Some(1), 3),
+        member("b", Health::Dead, Some(1), 2),
+        member("c", Health::Dead, None, 2),
+    ];
+    let shares = vec![0.75, 0.25, 0.0];
+    let view = ClusterView { epoch: 3, members, shares, ..ClusterView::default() };
+    with_snapshot(
+        |cores| {
+            busy_cores(cores);
+            for (made_at, core) in [1_699_999_997_500, 1_699_999_999_000].into_iter().zip(cores) {
+                let mut stats = CoreClusterStats { hints: 2, ..CoreClusterStats::default() };
+                stats.oldest_hint = Some(Instant::from_millis(made_at));
+                stats.breakers = vec![(NodeKey::of("b"), BreakerState::Open)];
+                core.cluster = Some(Box::new(stats));
+            }
+        },
+        |snapshot| look(&Snapshot { config: &config, cluster: Some(&view), ..*snapshot }),
+    );
+}
+
+#[test]
+fn a_node_in_a_cluster_shows_prometheus_its_members() {
+    with_cluster(|snapshot| {
+        let text = prometheus::render(snapshot);
+        for line in [
+            "ringlane_cluster_epoch 3",
+            "ringlane_cluster_members{state=\"alive\"} 1",
+            "ringlane_cluster_members{state=\"dead\"} 1",
+            "ringlane_cluster_members_unsettled 1",
+            "ringlane_cluster_member_share{node=\"a\\\"\"} 0.7500",
+            "ringlane_cluster_breaker_open{node=\"b\"} 1",
+            "ringlane_cluster_replication_lag_seconds 2.500000",
+            "ringlane_cluster_hints 4",
+            "# TYPE ringlane_cluster_quorum_failures_total counter",
+        ] {
+            assert!(text.lines().any(|found| found == line), "no {line} in {text}");
+        }
+        assert!(!text.contains("node=\"c\""), "a former member is none");
+    });
+}
+
 #[test]
 fn prometheus_text_is_well_formed() {
-    with_snapshot(
-        |cores| busy_cores(cores),
-        |snapshot| {
-            let text = prometheus::render(snapshot);
-            assert!(text.ends_with('\n'));
-            let (mut families, mut series) = (HashSet::new(), HashSet::new());
-            let (mut name, mut kind) = ("", "");
-            let mut lines = text.lines();
-            while let Some(line) = lines.next() {
-                if let Some(help) = line.strip_prefix("# HELP ") {
-                    let declared = lines.next().expect("a TYPE follows");
-                    let mut words = declared.split(' ');
-                    assert_eq!(
-                        (words.next(), words.next()),
-                        (Some("#"), Some("TYPE")),
-                        "{declared}"
-                    );
-                    name = words.next().expect("a name");
-                    kind = words.next().expect("a kind");
-                    assert!(help.starts_with(&format!("{name} ")) && help.ends_with('.'), "{help}");
-                    assert!(families.insert(name), "{name} comes twice");
-                    assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
-                    let fits = |byte: u8| byte.is_ascii_lowercase() || byte == b'_';
-                    assert!(name.starts_with("ringlane_") && name.bytes().all(fits), "{name}");
-                    continue;
-                }
-                let (sample, value) = line.rsplit_once(' ').expect("a name and a value");
-                assert_eq!(sample.split('{').next(), Some(name), "a sample outside of its family");
-                assert!(series.insert(sample), "{sample} comes twice");
-                assert!(value.parse::<f64>().is_ok_and(|value| value >= 0.0), "{line}");
-                assert!(matches!(kind, "counter" | "gauge"), "{kind}");
+    with_cluster(|snapshot| {
+        let text = prometheus::render(snapshot);
+        assert!(text.ends_with('\n'));
+        let (mut families, mut series) = (HashSet::new(), HashSet::new());
+        let (mut name, mut kind) = ("", "");
+        let mut lines = text.lines();
+        while let Some(line) = lines.next() {
+            if let Some(help) = line.strip_prefix("# HELP ") {
+                let declared = lines.next().expect("a TYPE follows");
+                let mut words = declared.split(' ');
+                assert_eq!((words.next(), words.next()), (Some("#"), Some("TYPE")), "{declared}");
+                name = words.next().expect("a name");
+                kind = words.next().expect("a kind");
+                assert!(help.starts_with(&format!("{name} ")) && help.ends_with('.'), "{help}");
+                assert!(families.insert(name), "{name} comes twice");
+                assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
+                let fits = |byte: u8| byte.is_ascii_lowercase() || byte == b'_';
+                assert!(name.starts_with("ringlane_") && name.bytes().all(fits), "{name}");
+                continue;
             }
-            assert!(families.len() > 60 && series.len() > families.len(), "{}", families.len());
-        },
-    );
+            let (sample, value) = line.rsplit_once(' ').expect("a name and a value");
+            assert_eq!(sample.split('{').next(), Some(name), "a sample outside of its family");
+            assert!(series.insert(sample), "{sample} comes twice");
+            assert!(value.parse::<f64>().is_ok_and(|value| value >= 0.0), "{line}");
+            assert!(matches!(kind, "counter" | "gauge"), "{kind}");
+        }
+        assert!(families.len() > 60 && series.len() > families.len(), "{}", families.len());
+    });
 }
 
 #[test]
@@ -309,11 +367,12 @@ fn json_has_every_topic_with_its_names() {
                 "\"slabs\":{\n\"4:chunk_size\":96,",
                 "\"7:addr\":\"tcp:127.0.0.1:11211\"",
                 "\"core:1:forwarded\":1",
+                "\"cluster\":{\n\"cluster_enabled\":0}",
             ] {
                 assert!(text.contains(part), "no {part} in {text}");
             }
             let count = |char| text.matches(char).count();
-            assert_eq!((count('{'), count('}')), (7, 7));
+            assert_eq!((count('{'), count('}')), (8, 8));
             assert!(text.ends_with("}}\n") && !text.contains(",\n}"), "{text}");
         },
     );

@@ -1,0 +1,10 @@
+//! Counters and gauges, as Prometheus tells them apart.
+
+/// What a figure does over time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Only increases, except when statistics are reset. Its name ends in `_total`.
+    Counter,
+    /// Goes up and down.
+    Gauge,
+}

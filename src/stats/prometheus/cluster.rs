@@ -1,0 +1,79 @@
+//! Families of a node in a cluster, `ringlane_cluster_*`. Figures of the members are as this node sees them.
+
+use super::{Page, Seconds};
+use crate::stats::cluster::{arriving_share, breaker, health, replication_lag, sum};
+use crate::stats::cluster_figures::FIGURES;
+use crate::stats::kind::Kind;
+use crate::stats::{ClusterView, Snapshot};
+use ringlane_cluster::governor::MemberStatus;
+use ringlane_cluster::membership::Health;
+
+/// Renders them, if this node is to be in a cluster.
+pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
+    let (Some(_), Some(view)) = (&snapshot.config.cluster, snapshot.cluster) else { return };
+    members(view, page);
+    per_member(snapshot, view, page);
+    page.single(
+        "cluster_arriving_share",
+        Kind::Gauge,
+        "Share of the ring that is still being copied to this node, from 0 to 1.",
+        format_args!("{:.4}", arriving_share(snapshot)),
+    );
+    page.single(
+        "cluster_replication_lag_seconds",
+        Kind::Gauge,
+        "Age of the oldest write that this node keeps for an absent replica.",
+        Seconds(replication_lag(snapshot)),
+    );
+    for (name, bytes) in [("sent", view.gossip.sent), ("received", view.gossip.received)] {
+        let help = format!("Bytes of gossip {name}.");
+        page.single(&format!("cluster_gossip_bytes_{name}"), Kind::Counter, &help, bytes);
+    }
+    for (name, kind, help, value) in FIGURES {
+        page.single(&format!("cluster_{name}"), kind, help, sum(snapshot, value));
+    }
+}
+
+fn members(view: &ClusterView, page: &mut Page) {
+    let help = "Decisions on the roster since the cluster was founded; 0 without a cluster.";
+    page.single("cluster_epoch", Kind::Gauge, help, view.epoch);
+    page.family("cluster_members", Kind::Gauge, "Members on the roster by their state.");
+    for state in [Health::Alive, Health::Suspect, Health::Dead] {
+        let count = on_roster(view).filter(|(member, _)| member.health == state).count();
+        page.line(format_args!("ringlane_cluster_members{{state=\"{}\"}} {count}", health(state)));
+    }
+    let unsettled = on_roster(view).filter(|(member, _)| member.settled < view.epoch).count();
+    let help = "Members that have not yet copied all that the last decision gave them.";
+    page.single("cluster_members_unsettled", Kind::Gauge, help, unsettled);
+}
+
+fn per_member(snapshot: &Snapshot<'_>, view: &ClusterView, page: &mut Page) {
+    page.family("cluster_member_share", Kind::Gauge, "Share of the keys that a member has.");
+    for (member, share) in on_roster(view) {
+        let node = Label(&member.id);
+        page.line(format_args!("ringlane_cluster_member_share{{node=\"{node}\"}} {share:.4}"));
+    }
+    let help = "Whether a circuit breaker of this node for another one is not closed.";
+    page.family("cluster_breaker_open", Kind::Gauge, help);
+    for (member, _) in on_roster(view) {
+        if let Some(state) = breaker(snapshot.cores, member.key) {
+            let (node, is_open) = (Label(&member.id), u8::from(state != "closed"));
+            page.line(format_args!("ringlane_cluster_breaker_open{{node=\"{node}\"}} {is_open}"));
+        }
+    }
+}
+
+/// The members on the roster with their shares.
+fn on_roster(view: &ClusterView) -> impl Iterator<Item = (&MemberStatus, f64)> {
+    let members = view.members.iter().zip(view.shares.iter().copied());
+    members.filter(|(member, _)| member.weight.is_some())
+}
+
+/// A text between the quotes of a label.
+struct Label<'a>(&'a str);
+
+impl std::fmt::Display for Label<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0.replace('\\', "\\\\").replace('"', "\\\""))
+    }
+}

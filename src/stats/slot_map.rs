@@ -1,0 +1,413 @@
+//! What clients of Redis' cluster mode are told: which node answers for which slots.
+//!
+//! Any node answers for any key, so this only saves clients a hop, and can be a little old. Each slot is
+//! shown with the first node of its preference list that is well, or the next one on the ring: clients whose
+//! connection breaks look here at once, long before a node counts as dead.
+//!
+//! Redis' clients take a node either for a master of some slots or for a replica of one master, and some drop
+//! its connections when that changes. Here every node is both, so each is shown as a master and no replicas
+//! are.
+//!
+//! The answers are long, and thousands of clients repeat their question: they are rendered once for each
+//! change and shared.
+
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::{ClusterView, RingNodeView};
+use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster::membership::Health;
+use ringlane_protocol::resp::{RespCommand, RespForm, encode_data};
+use ringlane_ring::{Ring, SLOTS, slot_point};
+use ringlane_types::data::{Data, DataWriter};
+
+/// A node as Redis' clients see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlotNode {
+    id: String,
+    /// Where it takes such clients; `None` if it does not, or has yet to say so.
+    address: Option<SocketAddr>,
+    /// Its port for other nodes.
+    link_port: u16,
+    health: Health,
+    is_this: bool,
+}
+
+/// What the answers follow from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Facts {
+    epoch: u64,
+    /// Whether requests can have their quorums.
+    has_quorum: bool,
+    nodes: Vec<SlotNode>,
+}
+
+/// Slots in a row with the same node, which is named by its position.
+#[derive(Clone, Copy, Debug)]
+struct Range {
+    first: u16,
+    last: u16,
+    node: usize,
+}
+
+/// The slots and who answers for them.
+#[derive(Debug)]
+pub struct SlotMap {
+    facts: Facts,
+    /// How many slots somebody answers for, and how many nodes do.
+    assigned: u32,
+    masters: usize,
+    /// The slots of this node.
+    own: Vec<Range>,
+    /// CLUSTER SLOTS.
+    pub slots: SharedAnswer,
+    /// CLUSTER SHARDS.
+    pub shards: SharedAnswer,
+    /// CLUSTER NODES.
+    pub nodes: SharedAnswer,
+}
+
+/// An answer in versions 2 and 3 of Redis' protocol.
+#[derive(Clone, Debug)]
+pub struct SharedAnswer([Arc<[u8]>; 2]);
+
+impl SharedAnswer {
+    fn new(data: Vec<u8>) -> Self {
+        let mut version2 = Vec::with_capacity(data.len());
+        let form = RespForm::new(RespCommand::ClusterSlots, false);
+        encode_data(form, &Data(&data), &mut version2);
+        Self([version2.into(), data.into()])
+    }
+
+    /// The bytes for a client.
+    pub fn text(&self, version3: bool) -> Arc<[u8]> {
+        self.0[usize::from(version3)].clone()
+    }
+}
+
+/// The id of a node by which Redis' clients know it: 40 hexadecimal digits, which follow from its own id.
+pub fn redis_id(node_id: &str) -> String {
+    let part = |number| NodeKey::of(&format!("{node_id} {number}")).0;
+    format!("{:016x}{:016x}{:08x}", part(0), part(1), part(2) as u32)
+}
+
+/// The id of the shard that a node is alone in.
+pub fn redis_shard_id(node_id: &str) -> String {
+    redis_id(&format!("{node_id} shard"))
+}
+
+impl SlotMap {
+    /// The map of a node without a cluster, which takes clients at `address`.
+    pub fn alone(node_id: &str, address: SocketAddr) -> Self {
+        let node = SlotNode {
+            id: redis_id(node_id),
+            address: Some(address),
+            link_port: 0,
+            health: Health::Alive,
+            is_this: true,
+        };
+        let all = Range { first: 0, last: SLOTS - 1, node: 0 };
+        Self::new(Facts { epoch: 0, has_quorum: true, nodes: vec![node] }, &[all])
+    }
+
+    /// The map of a cluster in which nothing is decided yet.
+    pub fn unformed() -> Self {
+        Self::new(Facts::default(), &[])
+    }
+
+    /// The map for `view` with its `ring`, as seen by the node called `me`: the `former` one if nothing has
+    /// changed.
+    pub fn of_cluster(
+        view: &ClusterView,
+        ring: &Ring,
+        me: &str,
+        has_quorum: bool,
+        former: Option<Arc<Self>>,
+    ) -> Arc<Self> {
+        let nodes = view.ring_nodes.iter().map(|node| slot_node(node, view, me)).collect();
+        let facts = Facts { epoch: view.epoch, has_quorum, nodes };
+        if let Some(former) = former.filter(|former| former.facts == facts) {
+            return former;
+        }
+        let mut ranges: Vec<Range> = Vec::new();
+        for slot in 0..SLOTS {
+            let mut nodes = ring.walk(slot_point(slot)).map(|node| usize::from(node.0));
+            let Some(node) = nodes.find(|&node| facts.nodes[node].answers()) else { continue };
+            match ranges.last_mut() {
+                Some(range) if range.node == node && range.last + 1 == slot => range.last = slot,
+                _ => ranges.push(Range { first: slot, last: slot, node }),
+            }
+        }
+        Arc::new(Self::new(facts, &ranges))
+    }
+
+    fn new(facts: Facts, ranges: &[Range]) -> Self {
+        let mut by_node = vec![Vec::new(); facts.nodes.len()];
+        ranges.iter().for_each(|range| by_node[range.node].push(*range));
+        let this = facts.nodes.iter().position(|node| node.is_this);
+        Self {
+            own: this.map_or(Vec::new(), |this| by_node[this].clone()),
+            assigned: ranges.iter().map(|range| u32::from(range.last - range.first) + 1).sum(),
+            masters: by_node.iter().filter(|ranges| !ranges.is_empty()).count(),
+            slots: slots(&facts.nodes, ranges),
+            shards: shards(&facts.nodes, &by_node),
+            nodes: nodes(&facts, &by_node),
+            facts,
+        }
+    }
+
+    /// Whether clients are sent to this node for keys of `slot`.
+    pub fn is_own(&self, slot: u16) -> bool {
+        let at = self.own.partition_point(|range| range.last < slot);
+        self.own.get(at).is_some_and(|range| range.first <= slot)
+    }
+
+    /// Whether there is a node with this id.
+    pub fn knows(&self, id: &[u8]) -> bool {
+        self.facts.nodes.iter().any(|node| node.id.as_bytes() == id)
+    }
+
+    /// CLUSTER INFO.
+    pub fn info(&self) -> String {
+        let Self { facts: Facts { epoch, has_quorum, nodes }, assigned, masters, .. } = self;
+        let is_ok = *has_quorum && *assigned == u32::from(SLOTS);
+        let mut text = String::new();
+        for (name, value) in [
+            ("slots_assigned", u64::from(*assigned)),
+            ("slots_ok", u64::from(*assigned)),
+            ("slots_pfail", 0),
+            ("slots_fail", 0),
+            ("known_nodes", nodes.len() as u64),
+            ("size", *masters as u64),
+            ("current_epoch", *epoch),
+            ("my_epoch", *epoch),
+        ] {
+            let _ = write!(text, "cluster_{name}:{value}\r\n");
+        }
+        format!("cluster_state:{}\r\n{text}", if is_ok { "ok" } else { "fail" })
+    }
+}
+
+impl SlotNode {
+    /// Whether clients can be sent there.
+    fn answers(&self) -> bool {
+        self.address.is_some() && self.health == Health::Alive
+    }
+}
+
+fn slot_node(node: &RingNodeView, view: &ClusterView, me: &str) -> SlotNode {
+    let found = view.members.binary_search_by(|member| member.id.cmp(&node.id));
+    let link = found.ok().map(|at| view.members[at].link);
+    let address = node.handshake_facts.and_then(|(_, clients)| {
+        let ip = clients.ip.or(link.map(|link| link.ip()))?;
+        Some(SocketAddr::new(ip, clients.redis_cluster_port?))
+    });
+    SlotNode {
+        id: redis_id(&node.id),
+        address,
+        link_port: link.map_or(0, |link| link.port()),
+        health: node.health,
+        is_this: *node.id == *me,
+    }
+}
+
+/// For each range its first and last slot and the node: address, port, id, and nothing else.
+fn slots(nodes: &[SlotNode], ranges: &[Range]) -> SharedAnswer {
+    let mut data = Vec::new();
+    let mut answer = DataWriter(&mut data);
+    answer.list(ranges.len());
+    for &Range { first, last, node } in ranges {
+        let node = &nodes[node];
+        let address = node.address.expect("clients are sent there");
+        answer.list(3);
+        answer.integer(first.into());
+        answer.integer(last.into());
+        answer.list(4);
+        answer.bytes(address.ip().to_string().as_bytes());
+        answer.integer(address.port().into());
+        answer.bytes(node.id.as_bytes());
+        answer.map(0);
+    }
+    SharedAnswer::new(data)
+}
+
+/// For each node its ranges and itself.
+fn shards(nodes: &[SlotNode], ranges: &[Vec<Range>]) -> SharedAnswer {
+    let mut data = Vec::new();
+    let mut answer = DataWriter(&mut data);
+    let shown = nodes.iter().zip(ranges);
+    let shown = shown.filter_map(|(node, own)| Some((node, own, node.address?)));
+    answer.list(shown.clone().count());
+    for (node, own, address) in shown {
+        answer.map(2);
+        answer.bytes(b"slots");
+        answer.list(2 * own.len());
+        let ends = own.iter().flat_map(|range| [range.first, range.last]);
+        ends.for_each(|slot| answer.integer(slot.into()));
+        answer.bytes(b"nodes");
+        answer.list(1);
+        answer.map(7);
+        let ip = address.ip().to_string();
+        let health = if node.health == Health::Dead { "fail" } else { "online" };
+        let mut field = |name: &str, write: &dyn Fn(&mut DataWriter<'_>)| {
+            answer.bytes(name.as_bytes());
+            write(&mut answer);
+        };
+        field("id", &|answer| answer.bytes(node.id.as_bytes()));
+        field("port", &|answer| answer.integer(address.port().into()));
+        field("ip", &|answer| answer.bytes(ip.as_bytes()));
+        field("endpoint", &|answer| answer.bytes(ip.as_bytes()));
+        field("role", &|answer| answer.bytes(b"master"));
+        field("replication-offset", &|answer| answer.integer(0));
+        field("health", &|answer| answer.bytes(health.as_bytes()));
+    }
+    SharedAnswer::new(data)
+}
+
+/// A line for each node: id, address, flags, master, ping, pong, epoch, link, and its ranges.
+fn nodes(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
+    let mut text = String::new();
+    for (node, own) in facts.nodes.iter().zip(ranges) {
+        let this = if node.is_this { "myself," } else { "" };
+        let (flag, link) = match node.health {
+            Health::Alive => ("", "connected"),
+            Health::Suspect => (",fail?", "connected"),
+            Health::Dead => (",fail", "disconnected"),
+        };
+        let (address, flag) = match node.address {
+            Some(address) => (address.to_string(), flag),
+            None => (":0".to_owned(), ",noaddr"),
+        };
+        let SlotNode { id, link_port, .. } = node;
+        let epoch = facts.epoch;
+        let _ = write!(text, "{id} {address}@{link_port} {this}master{flag} - 0 0 {epoch} {link}");
+        for Range { first, last, .. } in own {
+            let _ = match first == last {
+                true => write!(text, " {first}"),
+                false => write!(text, " {first}-{last}"),
+            };
+        }
+        text.push('\n');
+    }
+    let mut data = Vec::new();
+    DataWriter(&mut data).bytes(text.as_bytes());
+    SharedAnswer::new(data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_cluster::governor::MemberStatus;
+    use ringlane_cluster::identity::Boot;
+    use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+    use ringlane_ring::{RingHash, RingNode, RingParameters};
+
+    /// A cluster of nodes that take clients at ports 1, 2 and so on; who is at port 0 takes none.
+    fn cluster(nodes: &[(&str, u16, Health)]) -> (ClusterView, Ring) {
+        let facts = PeerFacts { boot: Boot(1), core_count: 1, hash_seed: 0 };
+        let view = ClusterView {
+            epoch: 3,
+            members: nodes.iter().map(|(id, _, health)| member(id, *health)).collect(),
+            ring_nodes: nodes
+                .iter()
+                .map(|&(id, port, health)| {
+                    let redis_cluster_port = Some(port).filter(|port| *port > 0);
+                    let clients =
+                        ClientEndpoint { redis_cluster_port, ..ClientEndpoint::default() };
+                    let handshake_facts = Some((facts, clients));
+                    RingNodeView {
+                        id: id.into(),
+                        boot: Boot(1),
+                        weight: 1,
+                        health,
+                        handshake_facts,
+                    }
+                })
+                .collect(),
+            ..ClusterView::default()
+        };
+        let parameters = RingParameters { hash: RingHash::Slots, ..RingParameters::default() };
+        let nodes = nodes.iter().map(|(id, ..)| RingNode { id: (*id).into(), weight: 1 });
+        (view, Ring::new(3, parameters, nodes).expect("a ring"))
+    }
+
+    fn member(id: &str, health: Health) -> MemberStatus {
+        MemberStatus {
+            id: id.into(),
+            key: NodeKey::of(id),
+            boot: Boot(1),
+            link: "127.0.0.9:7000".parse().expect("an address"),
+            health,
+            weight: Some(1),
+            epoch: 3,
+            settled: 3,
+        }
+    }
+
+    fn text(answer: &SharedAnswer, version3: bool) -> String {
+        String::from_utf8(answer.text(version3).to_vec()).expect("text")
+    }
+
+    /// The port that answers for each slot, by CLUSTER SLOTS.
+    fn ports(map: &SlotMap) -> Vec<i64> {
+        let mut ports = vec![0; usize::from(SLOTS)];
+        let slots = map.slots.text(true);
+        let mut items = Data(&slots).filter_map(|item| match item {
+            ringlane_types::data::DataItem::Integer(number) => Some(number),
+            _ => None,
+        });
+        while let (Some(first), Some(last), Some(port)) = (items.next(), items.next(), items.next())
+        {
+            for slot in first..=last {
+                assert_eq!(std::mem::replace(&mut ports[slot as usize], port), 0, "slot {slot}");
+            }
+        }
+        ports
+    }
+
+    #[test]
+    fn a_node_without_a_cluster_has_all_slots() {
+        let map = SlotMap::alone("a", "127.0.0.1:6379".parse().expect("an address"));
+        let id = redis_id("a");
+        assert!(id.len() == 40 && map.knows(id.as_bytes()) && !map.knows(b"a"));
+        let slots = |empty| {
+            format!(
+                "*1\r\n*3\r\n:0\r\n:16383\r\n*4\r\n$9\r\n127.0.0.1\r\n:6379\r\n$40\r\n{id}\r\n{empty}0\r\n"
+            )
+        };
+        assert_eq!(text(&map.slots, false), slots('*'));
+        assert_eq!(text(&map.slots, true), slots('%'));
+        let line = format!("{id} 127.0.0.1:6379@0 myself,master - 0 0 0 connected 0-16383\n");
+        assert_eq!(text(&map.nodes, true), format!("${}\r\n{line}\r\n", line.len()));
+        assert!(map.info().starts_with("cluster_state:ok\r\ncluster_slots_assigned:16384\r\n"));
+        assert!(map.is_own(0) && map.is_own(SLOTS - 1));
+    }
+
+    #[test]
+    fn somebody_who_is_well_answers_for_each_slot() {
+        use Health::{Alive, Dead, Suspect};
+        let (view, ring) = cluster(&[("a", 1, Alive), ("b", 2, Alive), ("c", 3, Alive)]);
+        let map = SlotMap::of_cluster(&view, &ring, "b", true, None);
+        let whole = ports(&map);
+        for (slot, port) in (0..SLOTS).zip(&whole) {
+            assert_eq!(*port, i64::from(ring.owner(slot_point(slot)).0) + 1);
+            assert_eq!(map.is_own(slot), *port == 2);
+        }
+        let same = SlotMap::of_cluster(&view, &ring, "b", true, Some(map.clone()));
+        assert!(Arc::ptr_eq(&map, &same), "rendered once");
+
+        for (port, health) in [(3, Dead), (3, Suspect), (0, Alive)] {
+            let (view, ring) = cluster(&[("a", 1, Alive), ("b", 2, Alive), ("c", port, health)]);
+            let map = SlotMap::of_cluster(&view, &ring, "b", true, Some(map.clone()));
+            for (before, now) in whole.iter().zip(ports(&map)) {
+                assert!(now == 1 || now == 2, "port {now}");
+                assert!(*before == 3 || *before == now, "no other slot moves");
+            }
+            assert!(map.info().starts_with("cluster_state:ok"));
+        }
+        let map = SlotMap::of_cluster(&view, &ring, "b", false, Some(map));
+        assert!(map.info().starts_with("cluster_state:fail"), "too few for requests");
+        assert!(SlotMap::unformed().info().starts_with("cluster_state:fail"));
+    }
+}
