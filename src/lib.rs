@@ -4,8 +4,11 @@
 //! state machines over bytes, events and a given time; sockets, clocks, threads and tasks are in
 //! `server` alone. `ARCHITECTURE.md` is the map. Modules are declared in dependency order.
 
+#![deny(missing_docs, unreachable_pub)]
+
 pub mod config;
 pub mod stats;
+pub mod steering;
 
 #[cfg(feature = "server")]
 pub mod server;

@@ -12,6 +12,7 @@ use ringlane::config::{Config, LogLevel};
 use ringlane::server::host::HostFacts;
 use ringlane::server::log_writer::{self, LogWriter};
 use ringlane::server::signals::Signals;
+use ringlane::server::tls::Tls;
 use ringlane::server::{ServerError, preflight};
 
 fn main() -> ExitCode {
@@ -60,6 +61,9 @@ fn check(resolution: &Resolution, host: &HostFacts) -> Result<(), Box<dyn Error>
     print(&format!("ringlane {} would run with\n", env!("CARGO_PKG_VERSION")));
     print(&cli::describe::describe(config));
     notes.iter().for_each(|note| print(&format!("note: {note}\n")));
+    if let Some(tls) = &config.tls {
+        print(&format!("TLS certificates are valid until {}\n", Tls::load(tls)?.expiry()));
+    }
     fit(config, host)?;
     print(&format!("kernel {} provides everything required\n", host.kernel));
     Ok(())

@@ -1,10 +1,11 @@
-//! The admin pages over HTTP: `/health`, `/metrics` for Prometheus, `/stats` as JSON.
+//! The admin pages over HTTP: `/health`, `/metrics` for Prometheus, `/stats` as JSON, and each of its topics
+//! as lines of text. [`steering`] takes commands about the cluster.
 //!
 //! Served by the control executor through glommio's own sockets, so that a scrape never delays a
 //! client; the cores are queried for their statistics (see [`super::control_mesh`]). Everything
 //! is bounded: connections, the size of a request, and the time for each step.
 
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
@@ -13,27 +14,35 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use glommio::net::{TcpListener, TcpStream};
 use log::Level;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
+use super::cluster::driver::ClusterDriver;
 use super::control_mesh::{ControlMesh, CoreReport, StatsRequest};
 use super::glommio_fd;
 use super::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 use super::node::Node;
 use super::process;
+use super::tls::Tls;
 use crate::config::Config;
 use crate::stats::health::{self, NodeStatus};
-use crate::stats::{Snapshot, json, prometheus};
+use crate::stats::{self, Snapshot, Topic, json, prometheus};
+use crate::steering::SteeringRequest;
 use ringlane_types::log_limiter::LogKind;
+use ringlane_types::time::Instant as WallTime;
+
+mod steering;
+mod stream;
+
+use stream::AdminStream;
 
 /// Maximum concurrent connections. A further one replaces the one that has been idle or slow for
 /// longest, so that held connections cannot lock out a health check.
 const CONNECTIONS_MAX: usize = 32;
 /// Descriptors needed for them: each has a second one, through which others close it, and one more
 /// may just be closing.
-pub const FILES_MAX: u64 = 3 * CONNECTIONS_MAX as u64;
+pub(super) const FILES_MAX: u64 = 3 * CONNECTIONS_MAX as u64;
 /// Connections waiting to be accepted.
 const BACKLOG: i32 = 64;
 /// Longest wait for a request's head, and for a client to receive its answer.
@@ -45,7 +54,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// The address that cannot be listened on.
-pub fn open(config: &Config) -> Result<Option<Socket>, (String, io::Error)> {
+pub(super) fn open(config: &Config) -> Result<Option<Socket>, (String, io::Error)> {
     let Some(address) = config.admin else { return Ok(None) };
     let open = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
@@ -60,9 +69,15 @@ pub fn open(config: &Config) -> Result<Option<Socket>, (String, io::Error)> {
     open().map(Some).map_err(|error| (address.to_string(), error))
 }
 
-/// Serves the pages forever.
-pub async fn serve(listener: TcpListener, node: Arc<Node>, mesh: Rc<ControlMesh>) {
-    let admin = Rc::new(Admin { node, mesh, served: RefCell::default() });
+/// Serves the pages forever. `cluster` is empty on a standalone node, and until it knows its own address.
+pub(super) async fn serve(
+    listener: TcpListener,
+    node: Arc<Node>,
+    mesh: Rc<ControlMesh>,
+    cluster: Rc<OnceCell<Rc<ClusterDriver>>>,
+) {
+    let (served, last_command_at) = (RefCell::default(), Cell::default());
+    let admin = Rc::new(Admin { node, mesh, cluster, served, last_command_at });
     loop {
         match listener.accept().await {
             Ok(stream) => {
@@ -85,6 +100,9 @@ pub async fn serve(listener: TcpListener, node: Arc<Node>, mesh: Rc<ControlMesh>
 struct Admin {
     node: Arc<Node>,
     mesh: Rc<ControlMesh>,
+    cluster: Rc<OnceCell<Rc<ClusterDriver>>>,
+    /// When the last command that proved itself was made: each counts once.
+    last_command_at: Cell<WallTime>,
     /// Open connections in order of arrival; at most [`CONNECTIONS_MAX`].
     served: RefCell<Vec<Served>>,
 }
@@ -98,15 +116,19 @@ struct Served {
 }
 
 impl Admin {
-    async fn connection(self: Rc<Self>, mut stream: TcpStream) {
+    async fn connection(self: Rc<Self>, stream: TcpStream) {
         // Without a descriptor for others to close it, it is not served.
         let Ok(socket) = glommio_fd::duplicate(&stream).map(Rc::new) else { return };
         self.admit(socket.clone());
         let _ = stream.set_nodelay(true);
+        let is_encrypted = self.node.config.tls.as_ref().is_some_and(|tls| tls.on_admin_port);
+        let tls = self.node.tls.as_ref().filter(|_| is_encrypted).map(Tls::accept);
+        let mut stream = AdminStream { socket: stream, tls };
         self.requests(&mut stream, &socket).await;
+        within(PATIENCE, stream.finish()).await;
         // Before the client sees the close: its next connection finds a free place.
         self.served.borrow_mut().retain(|served| !Rc::ptr_eq(&served.socket, &socket));
-        let _ = stream.shutdown(Shutdown::Write).await;
+        stream.close().await;
     }
 
     /// Admits a connection; beyond the limit, closes the one that has been idle for longest.
@@ -131,14 +153,15 @@ impl Admin {
     }
 
     /// Answers requests until the client or an error ends the connection.
-    async fn requests(&self, stream: &mut TcpStream, socket: &Rc<OwnedFd>) {
+    async fn requests(&self, stream: &mut AdminStream, socket: &Rc<OwnedFd>) {
         let mut input = Vec::new();
+        let is_local = steering::is_local(&stream.socket);
         loop {
             let (bytes, used, keep_alive) = match read_head(stream, &mut input).await {
                 Ok(None) => return,
                 Ok(Some(request)) => {
                     self.note_progress(socket);
-                    let answer = self.answer(&request).await;
+                    let answer = self.answer(&request, is_local).await;
                     let keep_alive = request.keep_alive && !self.node.is_stopping();
                     let bytes = answer.bytes(request.method == Method::Head, keep_alive);
                     (bytes, request.head_bytes, keep_alive)
@@ -156,24 +179,21 @@ impl Admin {
         }
     }
 
-    async fn answer(&self, request: &HttpRequest<'_>) -> HttpResponse {
-        type Page = fn(&Snapshot<'_>) -> HttpResponse;
-        let (request, page): (StatsRequest, Page) = match request.path {
-            b"/health" | b"/metrics" | b"/stats" if request.method == Method::Other => {
-                return HttpResponse::text(
-                    HttpStatus::MethodNotAllowed,
-                    "only GET and HEAD are allowed",
-                );
-            }
-            b"/health" => return self.health(),
-            b"/metrics" => (StatsRequest::Totals, metrics),
-            b"/stats" => (StatsRequest::Connections, stats),
-            _ => {
-                let help = "no such page: use /health, /metrics or /stats";
-                return HttpResponse::text(HttpStatus::NotFound, help);
-            }
-        };
-        match self.mesh.collect(request).await {
+    async fn answer(&self, request: &HttpRequest<'_>, is_local: bool) -> HttpResponse {
+        if let Some(command) = SteeringRequest::parse(request.target) {
+            return self.steer(request, &command, is_local).await;
+        }
+        let page = StatsPage::at(request.path());
+        if page.is_none() && request.path() != b"/health" {
+            let help = "no such page: use /health, /metrics, /stats or /stats/TOPIC";
+            return HttpResponse::text(HttpStatus::NotFound, help);
+        }
+        if !matches!(request.method, Method::Get | Method::Head) {
+            let status = HttpStatus::MethodNotAllowed("GET, HEAD");
+            return HttpResponse::text(status, "only GET and HEAD are allowed");
+        }
+        let Some(page) = page else { return self.health() };
+        match self.mesh.collect(page.needs()).await {
             Ok(told) => self.show(told, page),
             Err(core) => {
                 let line = format!("core {core} did not report in time");
@@ -188,7 +208,7 @@ impl Admin {
         let members = members.as_deref().cloned().unwrap_or_default();
         let cluster = self.node.config.cluster.as_ref();
         let cluster = cluster.map(|cluster| (&members, cluster.replication));
-        let (status, body) = health::report(self.node.is_stopping(), cluster);
+        let (status, body) = health::report(self.node.is_leaving(), cluster);
         let status = match status {
             NodeStatus::Ok => HttpStatus::Ok,
             _ => HttpStatus::Unavailable,
@@ -196,12 +216,12 @@ impl Admin {
         HttpResponse { status, content_type: "application/json", body }
     }
 
-    fn show(&self, told: Vec<CoreReport>, page: fn(&Snapshot<'_>) -> HttpResponse) -> HttpResponse {
+    fn show(&self, told: Vec<CoreReport>, page: StatsPage) -> HttpResponse {
         let node = &self.node;
         let (cores, connections): (Vec<_>, Vec<_>) =
-            told.into_iter().map(|told| (*told.figures, told.connections)).unzip();
+            told.into_iter().map(|told| (*told.stats, told.connections)).unzip();
         let knobs = *node.knobs();
-        page(&Snapshot {
+        page.show(&Snapshot {
             cluster: node.members().as_deref(),
             now: node.clock.now(),
             process: &process::stats(node.clock.uptime()),
@@ -209,35 +229,70 @@ impl Admin {
             knobs: &knobs,
             verbosity: node.verbosity(),
             flushed_at: node.flushed_at(),
+            certificate_expiry: node.certificate_expiry(),
             cores: &cores,
             connections: &connections.concat(),
+            redis_cluster: false,
         })
     }
 }
 
-fn metrics(snapshot: &Snapshot<'_>) -> HttpResponse {
-    let body = prometheus::render(snapshot);
-    HttpResponse { status: HttpStatus::Ok, content_type: prometheus::CONTENT_TYPE, body }
+/// A page that shows statistics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StatsPage {
+    /// `/metrics`
+    Metrics,
+    /// `/stats`
+    All,
+    /// `/stats/cluster` and the like.
+    Topic(Topic),
 }
 
-fn stats(snapshot: &Snapshot<'_>) -> HttpResponse {
-    let body = json::render(snapshot);
-    HttpResponse { status: HttpStatus::Ok, content_type: "application/json", body }
+impl StatsPage {
+    /// The page at `path`, if there is one.
+    fn at(path: &[u8]) -> Option<Self> {
+        match path {
+            b"/metrics" => Some(StatsPage::Metrics),
+            b"/stats" => Some(StatsPage::All),
+            b"/stats/" => None,
+            b"/stats/general" => Some(StatsPage::Topic(Topic::General)),
+            _ => {
+                let topic = Topic::parse(path.strip_prefix(b"/stats/")?)?;
+                topic.is_shown().then_some(StatsPage::Topic(topic))
+            }
+        }
+    }
+
+    /// What it shows of the cores.
+    fn needs(self) -> StatsRequest {
+        match self {
+            StatsPage::All | StatsPage::Topic(Topic::Connections) => StatsRequest::Connections,
+            StatsPage::Metrics | StatsPage::Topic(_) => StatsRequest::Totals,
+        }
+    }
+
+    fn show(self, snapshot: &Snapshot<'_>) -> HttpResponse {
+        let (content_type, body) = match self {
+            StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot)),
+            StatsPage::All => ("application/json", json::render(snapshot)),
+            StatsPage::Topic(topic) => (http::PLAIN_TEXT, stats::lines(topic, snapshot)),
+        };
+        HttpResponse { status: HttpStatus::Ok, content_type, body }
+    }
 }
 
 /// Receives until `input` begins with a whole head. `Ok(None)` if the client is gone or has no
 /// further request, an error with the status for an invalid head.
 async fn read_head<'b>(
-    stream: &mut TcpStream,
+    stream: &mut AdminStream,
     input: &'b mut Vec<u8>,
 ) -> Result<Option<HttpRequest<'b>>, HttpStatus> {
     let deadline = Instant::now() + PATIENCE;
     while http::parse(input)?.is_none() {
-        let mut buffer = [0; 2048];
         let left = deadline.saturating_duration_since(Instant::now());
-        match within(left, stream.read(&mut buffer)).await {
-            Some(Ok(0) | Err(_)) => return Ok(None),
-            Some(Ok(bytes)) => input.extend_from_slice(&buffer[..bytes]),
+        match within(left, stream.receive(input)).await {
+            Some(Ok(true)) => {}
+            Some(Ok(false) | Err(_)) => break,
             None if input.is_empty() => return Ok(None),
             None => return Err(HttpStatus::RequestTimeout),
         }
@@ -246,8 +301,8 @@ async fn read_head<'b>(
 }
 
 /// Sends all bytes; false if the client does not receive them.
-async fn send(stream: &mut TcpStream, bytes: &[u8]) -> bool {
-    matches!(within(PATIENCE, stream.write_all(bytes)).await, Some(Ok(())))
+async fn send(stream: &mut AdminStream, bytes: &[u8]) -> bool {
+    matches!(within(PATIENCE, stream.send(bytes)).await, Some(Ok(())))
 }
 
 /// The result of `step`, or `None` if it takes longer than `limit`.

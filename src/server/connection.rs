@@ -7,25 +7,27 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::connection_memory::{Charge, ConnectionMemory, Holding};
+use super::connection_memory::{Charge, ConnectionMemory, Holding, UNCOUNTED_BYTES};
 use super::net_ring::Token;
 use super::pending::Pending;
 use super::process;
+use super::tls::Tls;
 use super::transport::Transport;
 use crate::config::ListenerKind;
 use ringlane_engine::{BoundedOutput, Session};
 use ringlane_types::time::Instant;
 
+mod layered;
 mod outgoing;
 mod receiving;
 mod state;
 
-pub use outgoing::Outgoing;
-pub use state::{Input, Life, List, Lists, Receive};
+pub(super) use outgoing::Outgoing;
+pub(super) use state::{Input, Life, List, Lists, Receive};
 
 /// One client connection.
 #[derive(Debug)]
-pub struct Connection {
+pub(super) struct Connection {
     socket: OwnedFd,
     /// Its id in the net ring and the mesh.
     pub token: Token,
@@ -37,6 +39,9 @@ pub struct Connection {
     pub pending: Pending,
     /// Answers to be sent.
     pub out: Outgoing,
+    /// Length of what is collected from all cores for an answer and still to be written to `out`, in
+    /// [`COLLECTED_UNIT`]s, rounded up: every connection has room for it.
+    collected: u8,
     /// Its receive operation.
     pub receive: Receive,
     /// What happens to its input.
@@ -54,6 +59,8 @@ pub struct Connection {
     pub deferrals: u8,
     /// Its share of connection memory.
     pub charge: Charge,
+    /// What the listener offers that has accepted it.
+    pub listener: ListenerKind,
     /// When it was accepted, in Unix seconds.
     opened: u32,
     /// When something last arrived; for a client that reads slowly, when it last received
@@ -69,9 +76,10 @@ const _: () = assert!(size_of::<Connection>() <= 368);
 
 impl Connection {
     /// A new connection over `socket`, which a listener of this kind has accepted.
-    pub fn new(
+    pub(super) fn new(
         socket: OwnedFd,
         kind: ListenerKind,
+        tls: Option<&Tls>,
         token: Token,
         memory: Rc<ConnectionMemory>,
         now: Instant,
@@ -79,10 +87,11 @@ impl Connection {
         Self {
             socket,
             token,
-            transport: Transport::of(kind.transport),
+            transport: Transport::of(kind.transport, tls),
             session: Session::speaking(kind.protocols, kind.guarded),
             pending: Pending::default(),
             out: Outgoing::new(memory),
+            collected: 0,
             receive: Receive::default(),
             input: Input::default(),
             life: Life::default(),
@@ -91,6 +100,7 @@ impl Connection {
             paced: 0,
             deferrals: 0,
             charge: Charge::default(),
+            listener: kind,
             opened: now.as_secs() as u32,
             last_active: now,
             moved: 0,
@@ -98,23 +108,23 @@ impl Connection {
     }
 
     /// The descriptor.
-    pub fn fd(&self) -> RawFd {
+    pub(super) fn fd(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
     /// For how many seconds it has been open.
-    pub fn age_seconds(&self, now: Instant) -> u64 {
+    pub(super) fn age_seconds(&self, now: Instant) -> u64 {
         now.as_secs().saturating_sub(self.opened.into())
     }
 
     /// The socket.
-    pub fn socket(&self) -> &impl AsFd {
+    pub(super) fn socket(&self) -> &impl AsFd {
         &self.socket
     }
 
     /// Whether more answers of the same batch are expected from other cores at any moment, so that
     /// one send can probably carry all of them.
-    pub fn should_defer_send(&mut self) -> bool {
+    pub(super) fn should_defer_send(&mut self) -> bool {
         let waits = !self.session.pipeline.is_empty()
             && !self.session.is_receiving_value()
             && self.input != Input::AwaitingNode
@@ -127,17 +137,17 @@ impl Connection {
 
     /// Whether there is something to be sent.
     #[inline]
-    pub fn has_output(&self) -> bool {
+    pub(super) fn has_output(&self) -> bool {
         !self.out.output.is_empty() || self.transport.has_output() && !self.is_aborted()
     }
 
     /// Bytes to be sent, excluding those being sent.
-    pub fn bytes_to_send(&self) -> usize {
+    pub(super) fn bytes_to_send(&self) -> usize {
         self.out.bytes_to_send() + self.transport.rest_bytes()
     }
 
     /// Whether work waits for the end of a send.
-    pub fn waits_for_send(&self) -> bool {
+    pub(super) fn waits_for_send(&self) -> bool {
         self.has_output()
             || self.life != Life::Open
             || self.is_stalled()
@@ -147,30 +157,78 @@ impl Connection {
     }
 
     /// Whether answers to requests that arrived with the current one are still to be sent.
-    pub fn has_answers(&self) -> bool {
+    pub(super) fn has_answers(&self) -> bool {
         !self.out.output.is_empty()
     }
 
     /// Whether the client must read before it is sent more.
-    pub fn is_output_full(&self) -> bool {
+    pub(super) fn is_output_full(&self) -> bool {
         self.out.is_full()
     }
 
     /// Whether input must wait.
-    pub fn is_stalled(&self) -> bool {
+    pub(super) fn is_stalled(&self) -> bool {
         self.input != Input::Flowing || self.life >= Life::Draining
     }
 
+    /// Whether a part of a request has arrived that is not a long value of its own.
+    pub(super) fn awaits_rest_of_line(&self) -> bool {
+        !self.pending.is_empty() && !self.is_stalled() && !self.session.is_receiving_value()
+    }
+
+    /// Whether so much of a line has arrived that the rest needs connection memory.
+    #[inline]
+    pub(super) fn has_long_line(&self) -> bool {
+        self.pending.len() > UNCOUNTED_BYTES && self.awaits_rest_of_line()
+    }
+
+    /// Bytes that have arrived and are not received.
+    fn unread_bytes(&self) -> u64 {
+        rustix::io::ioctl_fionread(&self.socket).unwrap_or(u64::MAX)
+    }
+
+    /// Bytes that have arrived and are not taken.
+    fn untaken_bytes(&self) -> u64 {
+        let received = self.transport.unread_bytes() + self.pending.len();
+        self.unread_bytes().saturating_add(received as u64)
+    }
+
+    /// Whether nothing happens until the client sends more, of a line, of a transaction, or anything: not
+    /// for one that has yet to read, or whose upload has its room.
+    pub(super) fn waits_for_client(&self) -> bool {
+        !self.is_stalled()
+            && !self.session.is_receiving_value()
+            && !self.session.has_transaction()
+            && self.session.pipeline.is_empty()
+            && !self.out.is_sending()
+            && !self.has_output()
+            && !self.lists.contains(List::AwaitingStep)
+            && self.unread_bytes() == 0
+    }
+
+    /// Whether the client, which will send no more, has not sent the whole of a long value.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let missing = self.session.buffered_value_bytes() - self.session.buffered_bytes();
+        self.untaken_bytes() < missing as u64
+    }
+
+    /// Whether the client has asked for nothing that is still to be done, but for answers.
+    pub(super) fn has_nothing_to_do(&self) -> bool {
+        !self.session.is_receiving_value() && self.untaken_bytes() == 0
+    }
+
     /// Whether the next bytes of a long value can be received directly into a part of its item with
-    /// room for this many: not while some that came before them wait for their turn.
-    pub fn may_fill(&self, bytes: RangeInclusive<usize>) -> bool {
-        self.pending.is_empty()
+    /// room for this many: not while some that came before them wait for their turn, nor while the
+    /// connection does, since it goes on with the item then.
+    pub(super) fn may_fill(&self, bytes: RangeInclusive<usize>) -> bool {
+        !self.is_stalled()
+            && self.pending.is_empty()
             && self.session.receive_target(bytes).is_some()
             && self.transport.is_plain()
     }
 
     /// Whether waiting work may be able to continue after a receive or send.
-    pub fn wants_to_go_on(&self) -> bool {
+    pub(super) fn wants_to_go_on(&self) -> bool {
         let waits = self.input == Input::HeldBack
             || self.session.pipeline.has_deferred()
             || self.session.has_messages;
@@ -178,18 +236,40 @@ impl Connection {
     }
 
     /// Bytes that it holds outside any shard.
-    pub fn bytes_held(&self) -> usize {
+    pub(super) fn bytes_held(&self) -> usize {
         let Session { pipeline, .. } = &self.session;
         let value_bytes = self.session.buffered_bytes() + self.session.transaction_bytes();
         let buffered_bytes = self.pending.len() + self.transport.bytes_held() + value_bytes;
-        self.out.bytes_held() + pipeline.bytes_held() + buffered_bytes
+        let answer_bytes = self.out.bytes_held() + usize::from(self.collected) * COLLECTED_UNIT;
+        answer_bytes + pipeline.bytes_held() + buffered_bytes
+    }
+
+    /// Records how many bytes are collected from all cores for an answer and still to be written.
+    pub(super) fn set_collected(&mut self, bytes: usize) {
+        self.collected = u8::try_from(bytes.div_ceil(COLLECTED_UNIT)).unwrap_or(u8::MAX);
+    }
+
+    /// Whether the client has yet to finish its handshake, or to log in.
+    #[inline]
+    pub(super) fn is_stranger(&self) -> bool {
+        self.session.decoder.is_stranger() || self.transport.is_handshaking()
+    }
+
+    /// Whether the client has never been more than a stranger. What it holds is so little that it counts for
+    /// nothing: a receive buffer of input, and a few answers.
+    pub(super) fn is_new_stranger(&self) -> bool {
+        self.is_stranger() && !self.session.has_ever_logged_in()
     }
 
     /// What it holds, and what is on its way to it.
-    pub fn holding(&self) -> Holding {
+    pub(super) fn holding(&self) -> Holding {
+        if self.is_new_stranger() {
+            return Holding::default();
+        }
         let queued = if self.input == Input::HeldBack { self.pending.len() } else { 0 };
         Holding {
             bytes: self.bytes_held() - self.session.buffered_bytes() - queued,
+            next: if self.has_long_line() { self.next_receive_bytes() } else { 0 },
             queued,
             reserved: self.session.bytes_reserved(),
             upload: self.session.buffered_value_bytes(),
@@ -197,7 +277,7 @@ impl Connection {
     }
 
     /// Whether everything due has been sent and nothing more will be.
-    pub fn is_finished(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         let is_sent = || !self.out.is_sending() && !self.has_output() && !self.owes_answers();
         self.receive != Receive::IntoItem
             && match self.life {
@@ -214,17 +294,19 @@ impl Connection {
 
     /// Whether a completely received request is still in progress. A store whose value has stopped
     /// arriving is the last in the pipeline and does not count.
-    pub fn owes_answers(&self) -> bool {
+    pub(super) fn owes_answers(&self) -> bool {
         self.session.pipeline.len() > usize::from(self.session.is_receiving_value())
             || self.input == Input::AwaitingNode
     }
 
-    /// Whether it has been idle for longer than `timeout`. One with a request in progress is not, nor a
-    /// subscriber, which waits for others;
-    /// one in the middle of a long value is if none of it was transferred for that long.
-    pub fn is_silent(&mut self, timeout: Duration, now: Instant) -> bool {
+    /// Whether it has been idle for longer than `timeout`. One with a request in progress is not, nor one that
+    /// waits for memory, nor a subscriber, which waits for others; one in the middle of a long value is if none
+    /// of it was transferred for that long.
+    pub(super) fn is_silent(&mut self, timeout: Duration, now: Instant) -> bool {
         let is_recent = now.since(self.last_active) <= timeout;
-        let waits = self.owes_answers() || self.session.has_transaction();
+        let waits = self.owes_answers()
+            || self.session.has_transaction()
+            || self.lists.has_place_in_queue();
         if is_recent || waits || self.session.has_subscribed() {
             return false;
         }
@@ -241,22 +323,24 @@ impl Connection {
 
     /// Whether nothing can be sent any more.
     #[inline]
-    pub fn is_aborted(&self) -> bool {
+    pub(super) fn is_aborted(&self) -> bool {
         self.life == Life::Aborted
     }
 
     /// Closes at once: also shuts down both directions, so that the kernel completes an armed
     /// receive.
-    pub fn abort(&mut self) {
+    pub(super) fn abort(&mut self) {
         self.life.advance(Life::Aborted);
         let _ = socket2::SockRef::from(&self.socket).shutdown(Shutdown::Both);
     }
 }
 
 /// Turns of a busy core for which answers may wait for others of the same batch.
-pub const DEFERRALS_MAX: u8 = 8;
+pub(super) const DEFERRALS_MAX: u8 = 8;
 /// Answers of this many bytes are sent without waiting.
 const DEFERRED_BYTES_MAX: usize = 32 << 10;
+/// Bytes by which collected answers are counted.
+const COLLECTED_UNIT: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
@@ -264,13 +348,16 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_value_is_received_into_its_item_once_nothing_of_it_waits() {
-        let (socket, _peer) = std::os::unix::net::UnixStream::pair().expect("a socket");
+    fn connection() -> Connection {
+        let (socket, _) = std::os::unix::net::UnixStream::pair().expect("a socket");
         let token = Token { index: 0, generation: 1 };
         let memory = ConnectionMemory::new(1 << 20, 1 << 10);
-        let mut connection =
-            Connection::new(socket.into(), ListenerKind::PLAIN, token, memory, Instant::default());
+        Connection::new(socket.into(), ListenerKind::PLAIN, None, token, memory, Instant::default())
+    }
+
+    #[test]
+    fn a_value_is_received_into_its_item_once_nothing_of_it_waits() {
+        let mut connection = connection();
         assert!(!connection.may_fill(1..=100), "no value is arriving");
         let mut node = TestNode::new(NodeSettings::default());
         node.talk(b"set key 0 0 50000\r\nbeginning", &[], &[0]);
@@ -279,7 +366,28 @@ mod tests {
         connection.pending.extend(b"what a long turn had no time for");
         assert!(!connection.may_fill(1..=100), "these bytes come first");
         connection.pending.consume(32);
+        connection.input.hold_back();
+        assert!(!connection.may_fill(1..=100), "its turn comes first");
+        connection.input.release();
         assert!(connection.may_fill(1..=100));
         node.engines[0].close(&mut connection.session);
+    }
+
+    #[test]
+    fn what_comes_before_a_login_is_charged_to_nobody() {
+        let mut connection = connection();
+        connection.pending.extend(&[b'x'; 16 << 10]);
+        assert_eq!(connection.holding().bytes, 16 << 10);
+        connection.session = Session::speaking(ListenerKind::PLAIN.protocols, true);
+        assert_eq!(connection.holding(), Holding::default());
+    }
+
+    #[test]
+    fn what_is_collected_for_a_client_is_charged_to_it() {
+        let mut connection = connection();
+        connection.set_collected(COLLECTED_UNIT + 1);
+        assert_eq!(connection.holding().bytes, 2 * COLLECTED_UNIT);
+        connection.set_collected(0);
+        assert_eq!(connection.holding().bytes, 0);
     }
 }

@@ -6,16 +6,16 @@
 //! connection are not counted: short answers are not affected.
 //!
 //! Held memory plus memory reserved for answers in transit stays below the share, except for one
-//! answer at a time that is admitted although it does not fit, so that one longer than the whole
-//! share gets through, and stalled clients cannot block the others completely. What clients have sent
-//! before they had to wait arrives in any case, and may take a quarter more. The more is held,
-//! the less each connection may hold: see [`ConnectionMemory::restraint`]. If nothing else helps,
-//! `stalled` selects the connections to close.
+//! answer, upload or line at a time that is admitted although it does not fit, so that one longer than the
+//! whole share gets through, and stalled clients cannot block the others completely. Whoever had this
+//! exemption queues for it again. What clients have sent before they had to wait arrives in any case, and
+//! may take as much again; beyond that they are disconnected. The more is held, the less each connection may
+//! hold: see [`ConnectionMemory::restraint`]. If nothing else helps, `stalled` selects the connections to
+//! close.
 //!
-//! Not every use may exhaust it: uploads leave a quarter to answers, and long answers leave an
-//! eighth to those of a few KiB, so that large transfers cannot block small ones. While one of the two
-//! waits, the other keeps to its part, so that neither keeps the other waiting. Only a few MiB of
-//! long answers are in transit at a time: more would only delay the short ones behind them.
+//! Not every use may exhaust it: see [`part`]. Large transfers cannot block small ones, and while long
+//! answers or uploads wait, the others keep to their part, so that neither keeps the other waiting. Only a
+//! few MiB of long answers are in transit at a time: more would only delay the short ones behind them.
 //!
 //! An upload begins once there is room for all of it: half-finished ones that wait for each other would
 //! never end.
@@ -27,8 +27,11 @@ use std::time::Duration;
 use ringlane_protocol::pipeline::Claim;
 use ringlane_types::time::Instant;
 
+#[cfg(test)]
+mod tests;
+
 /// Uncounted bytes per connection.
-pub const UNCOUNTED_BYTES: usize = 8 << 10;
+pub(super) const UNCOUNTED_BYTES: usize = 8 << 10;
 /// Longest answer that may use the last eighth of the share.
 const SHORT_BYTES: usize = 32 << 10;
 /// Maximum bytes of long answers in transit to one core.
@@ -39,9 +42,32 @@ const EBB: Duration = Duration::from_secs(2);
 /// How much one may be in arrears of reading input that waits, at most.
 const PENDING_BYTES_MAX: usize = 64 << 10;
 
+/// How much of the share each use may take, in 32nds.
+mod part {
+    /// Everything but short answers: incomplete lines, transactions and collected answers.
+    pub(super) const HELD: usize = 31;
+    /// Uploads and long answers together. The rest is for answers of a few KiB.
+    pub(super) const LONG: usize = 28;
+    /// Uploads.
+    pub(super) const UPLOADS: usize = 24;
+    /// Uploads while long answers wait.
+    pub(super) const UPLOADS_BESIDE_ANSWERS: usize = 12;
+    /// Long answers while uploads wait.
+    pub(super) const ANSWERS_BESIDE_UPLOADS: usize = 16;
+    /// Answers that are allowed more than they may need.
+    pub(super) const GENEROUS: usize = 16;
+    /// Of what clients sent before they had to wait, so much keeps nobody else waiting.
+    pub(super) const QUEUED: usize = 8;
+    /// Everything. Whoever sends more is disconnected.
+    pub(super) const ALL: usize = 64;
+
+    const _: () = assert!(UPLOADS_BESIDE_ANSWERS + ANSWERS_BESIDE_UPLOADS <= LONG);
+    const _: () = assert!(UPLOADS < LONG && LONG < HELD && HELD < 32 && 32 + QUEUED < ALL);
+}
+
 /// One core's account. Its connections share it.
 #[derive(Debug)]
-pub struct ConnectionMemory {
+pub(super) struct ConnectionMemory {
     /// Limit of held and reserved bytes.
     share: usize,
     /// Configured limit of unsent answer bytes per connection.
@@ -59,6 +85,8 @@ pub struct ConnectionMemory {
     /// The connection whose answer was admitted although it did not fit, and what it holds or may get.
     exempt: Cell<Option<u32>>,
     exempt_bytes: Cell<usize>,
+    /// The connection whose turn it is among those that wait.
+    turn: Cell<Option<u32>>,
     /// The connection whose answer was admitted although too many were in transit.
     first: Cell<Option<u32>>,
     /// Peak since [`ConnectionMemory::has_ebbed`] was last called, and when usage was last high.
@@ -72,7 +100,7 @@ pub struct ConnectionMemory {
 
 /// One connection's account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Charge {
+pub(super) struct Charge {
     held: u32,
     reserved: u32,
     /// Bytes of its upload, if that has begun, with what is still to come.
@@ -83,7 +111,7 @@ pub struct Charge {
 
 impl Charge {
     /// Bytes that others may have if the connection closes.
-    pub fn total(&self) -> usize {
+    pub(super) fn total(&self) -> usize {
         [self.held, self.reserved, self.upload, self.queued]
             .map(|bytes| bytes as usize)
             .iter()
@@ -93,9 +121,11 @@ impl Charge {
 
 /// What a connection holds, and what is on its way to it, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Holding {
+pub(super) struct Holding {
     /// Held, but for what follows.
     pub bytes: usize,
+    /// What the next receive may add to a long line: many may go on before it shows what that takes.
+    pub next: usize,
     /// To come of answers from other cores.
     pub reserved: usize,
     /// Held or to come of an upload.
@@ -106,7 +136,7 @@ pub struct Holding {
 
 /// Whether connections wait for memory, by what for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Waiters {
+pub(super) struct Waiters {
     /// Long answers.
     pub answers: bool,
     /// Uploads.
@@ -116,7 +146,7 @@ pub struct Waiters {
 impl ConnectionMemory {
     /// An account of `share` bytes for connections with at most `output_bytes_max` unsent bytes
     /// each.
-    pub fn new(share: usize, output_bytes_max: usize) -> Rc<Self> {
+    pub(super) fn new(share: usize, output_bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
             share,
             output_bytes_max,
@@ -129,6 +159,7 @@ impl ConnectionMemory {
             restraint: Cell::new(0),
             exempt: Cell::new(None),
             exempt_bytes: Cell::new(0),
+            turn: Cell::new(None),
             first: Cell::new(None),
             recent_peak: Cell::new(0),
             much_at: Cell::new(None),
@@ -138,8 +169,14 @@ impl ConnectionMemory {
     }
 
     /// Bytes held, with those that uploads may still bring, and their peak.
-    pub fn figures(&self) -> (usize, usize) {
+    pub(super) fn usage(&self) -> (usize, usize) {
         (self.total_held(), self.peak.get())
+    }
+
+    /// So many 32nds of the share, in bytes.
+    #[inline]
+    fn part(&self, part: usize) -> usize {
+        self.share / 32 * part
     }
 
     fn total_held(&self) -> usize {
@@ -148,81 +185,113 @@ impl ConnectionMemory {
 
     /// How often the share of each connection is halved because of total usage.
     #[inline]
-    pub fn restraint(&self) -> u32 {
+    pub(super) fn restraint(&self) -> u32 {
         self.restraint.get()
     }
 
     /// Unsent answer bytes of one connection beyond which it gets no more answers for now.
     #[inline]
-    pub fn output_bytes_max(&self) -> usize {
+    pub(super) fn output_bytes_max(&self) -> usize {
         self.output_bytes_max >> self.restraint.get()
     }
 
     /// Maximum input bytes buffered for a blocked connection.
-    pub fn pending_bytes_max(&self) -> usize {
+    pub(super) fn pending_bytes_max(&self) -> usize {
         PENDING_BYTES_MAX >> self.restraint.get()
     }
 
-    /// Whether connection `index` may hold `bytes` more of an incomplete line. Lines leave some memory
-    /// to answers of modest length, which would otherwise wait for clients that send nothing more.
-    pub fn admits(&self, index: u32, bytes: usize) -> bool {
-        self.total_held() + bytes <= self.share - self.share / 32 || self.exempts(index)
+    /// Whether connection `index` may hold `bytes` more of an incomplete line or a transaction.
+    pub(super) fn admits(&self, index: u32, bytes: usize) -> bool {
+        self.has_room(bytes) || self.exempt.get() == Some(index) || self.exempts(index)
+    }
+
+    /// Whether `bytes` more may be held of an answer that is collected. If not, it is refused.
+    pub(super) fn admits_collected(&self, bytes: usize) -> bool {
+        let admits = self.has_room(bytes);
+        self.wanted.set(self.wanted.get() || !admits);
+        admits
+    }
+
+    /// Whether `bytes` more fit into the share.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        self.total_held() + bytes <= self.part(part::HELD)
     }
 
     /// Whether connection `index` may receive a value of `bytes` bytes. One at a time gets through
     /// although there is no room.
-    pub fn admits_upload(&self, index: u32, charge: &mut Charge, bytes: usize) -> bool {
+    pub(super) fn admits_upload(&self, index: u32, charge: &mut Charge, bytes: usize) -> bool {
         let more = bytes.saturating_sub(charge.upload as usize);
         if more == 0 {
             return true;
         }
         let most = match self.waiters.get().answers {
-            true => self.share / 8 * 3,
-            false => self.share / 4 * 3,
+            true => self.part(part::UPLOADS_BESIDE_ANSWERS),
+            false => self.part(part::UPLOADS),
         };
-        let fits =
-            self.uploads.get() + more <= most && self.used() + more <= self.share - self.share / 8;
+        let fits = self.uploads.get() + more <= most && self.used() + more <= self.part(part::LONG);
         let admits = fits || self.exempts(index);
         if admits {
             let more = more.min((u32::MAX - charge.upload) as usize);
             charge.upload += more as u32;
             self.uploads.set(self.uploads.get() + more);
+            if self.exempt.get() == Some(index) {
+                self.exempt_bytes.set(charge.total());
+            }
         }
         admits
+    }
+
+    /// The upload of connection `index` has left it as a whole. The next one is admitted anew, and waits if
+    /// others do.
+    pub(super) fn end_upload(&self, index: u32, charge: &mut Charge) {
+        self.uploads.set(self.uploads.get() - charge.upload as usize);
+        charge.upload = 0;
+        self.freed.set(true);
+        if self.exempt.get() == Some(index) {
+            self.end_exemption();
+        }
     }
 
     /// Bytes that are held or expected. What waits has a quarter of its own, so that it cannot keep itself
     /// waiting.
     fn used(&self) -> usize {
-        let queued = self.queued.get().saturating_sub(self.excess_max());
+        let queued = self.queued.get().saturating_sub(self.part(part::QUEUED));
         self.held.get() + self.reserved.get() + self.uploads.get() + queued
     }
 
     /// Records who waits.
     #[inline]
-    pub fn set_waiters(&self, waiters: Waiters) {
+    pub(super) fn set_waiters(&self, waiters: Waiters) {
         self.waiters.set(waiters);
     }
 
     /// The connections for which others wait, because there is one such exemption at a time: they go on
     /// first.
-    pub fn privileged(&self) -> [Option<u32>; 2] {
+    pub(super) fn privileged(&self) -> [Option<u32>; 2] {
         [self.exempt.get(), self.first.get()]
     }
 
-    /// Whether `bytes` more may be held of what clients have sent before they had to wait.
-    pub fn admits_excess(&self, bytes: usize) -> bool {
-        self.queued.get() + bytes <= self.excess_max() || self.used() + bytes <= self.share
+    /// Names the connection whose turn it is among those that wait: it may have the exemption.
+    #[inline]
+    pub(super) fn set_turn(&self, index: Option<u32>) {
+        self.turn.set(index);
     }
 
-    /// Most bytes by which that may exceed the share.
-    fn excess_max(&self) -> usize {
-        self.share / 4
+    /// Whether `bytes` more may be held of what clients have sent before they had to wait. Whoever may exceed
+    /// the share does so at nobody else's expense.
+    pub(super) fn admits_excess(&self, bytes: usize) -> bool {
+        self.total_held() + bytes <= self.part(part::ALL) + self.exempt_bytes.get()
     }
 
     /// Reserves `bytes` for an answer in transit to connection `index`, if there is room.
     #[inline]
-    pub fn reserve(&self, index: u32, charge: &mut Charge, bytes: usize, claim: Claim) -> bool {
+    pub(super) fn reserve(
+        &self,
+        index: u32,
+        charge: &mut Charge,
+        bytes: usize,
+        claim: Claim,
+    ) -> bool {
         if bytes <= UNCOUNTED_BYTES && *charge == Charge::default() && claim != Claim::Generous {
             return true;
         }
@@ -230,16 +299,20 @@ impl ConnectionMemory {
         let used = self.used() + bytes;
         let is_short = bytes <= SHORT_BYTES;
         let most = match self.waiters.get().uploads && !is_short {
-            true => (self.share / 2 + self.uploads.get()).min(self.share - self.share / 8),
-            false => self.share - self.share / 8,
+            true => {
+                let answers = self.part(part::ANSWERS_BESIDE_UPLOADS);
+                (answers + self.uploads.get()).min(self.part(part::LONG))
+            }
+            false => self.part(part::LONG),
         };
         let fits = match claim {
-            Claim::Generous => used <= self.share / 2 && under_way <= UNDER_WAY_BYTES / 2,
+            Claim::Generous => {
+                used <= self.part(part::GENEROUS) && under_way <= UNDER_WAY_BYTES / 2
+            }
             Claim::Usual => used <= most && (is_short || under_way <= UNDER_WAY_BYTES),
             // Whoever is beyond the share must not keep short answers from all others meanwhile.
             Claim::Known if is_short => {
-                let most = self.share + self.excess_max() + self.share / 8;
-                used <= most + self.exempt_bytes.get() || self.exempts(index)
+                used <= self.part(part::ALL) + self.exempt_bytes.get() || self.exempts(index)
             }
             Claim::Known if used > most => self.exempts(index),
             // Whoever may exceed the share waits for nobody, since others may wait for that.
@@ -258,15 +331,29 @@ impl ConnectionMemory {
         fits
     }
 
+    /// Whether connection `index` may exceed the share. If others wait it has to be its turn, even for the
+    /// next answer of the one that may already.
     #[cold]
     fn exempts(&self, index: u32) -> bool {
-        // It may have advanced to its next answer, with the previous one sent.
-        if self.exempt.get().is_some_and(|other| other != index) {
+        let others_wait = self.waiters.get() != Waiters::default();
+        let is_its_turn = !others_wait || self.turn.get() == Some(index);
+        let exempts = is_its_turn && self.exempt.get().is_none_or(|other| other == index);
+        if exempts {
+            self.exempt.set(Some(index));
+        } else {
             self.wanted.set(true);
-            return false;
+            // Whoever is first may have it: those that are said to wait may be gone. Whoever has it goes on
+            // when it is its turn, and may hold all that could be released.
+            let is_held_by_another = self.exempt.get().is_some_and(|other| other != index);
+            self.freed.set(self.freed.get() || !is_held_by_another);
         }
-        self.exempt.set(Some(index));
-        true
+        exempts
+    }
+
+    fn end_exemption(&self) {
+        self.exempt.set(None);
+        self.exempt_bytes.set(0);
+        self.freed.set(true);
     }
 
     /// Whether connection `index` is the one whose long answer is admitted although many are in
@@ -279,21 +366,23 @@ impl ConnectionMemory {
 
     /// Records what connection `index` holds, and what is still on its way to it.
     #[inline]
-    pub fn settle(&self, index: u32, charge: &mut Charge, holding: Holding) {
-        let Holding { bytes, reserved, upload, queued } = holding;
+    pub(super) fn settle(&self, index: u32, charge: &mut Charge, holding: Holding) {
+        let Holding { bytes, next, reserved, upload, queued } = holding;
         let counted = |bytes: usize| bytes.saturating_sub(UNCOUNTED_BYTES).min(u32::MAX as usize);
+        let bytes = bytes + next;
         let held = counted(bytes) as u32;
         // An upload that waits has not begun.
         let upload = upload.min(charge.upload as usize) as u32;
         let reserved = counted(bytes + reserved) as u32 - held;
         let now = Charge { held, reserved, upload, queued: counted(queued) as u32 };
         if now != *charge || self.exempt.get() == Some(index) {
-            self.change(index, *charge, now);
+            self.change(index, *charge, now, next > 0);
             *charge = now;
         }
     }
 
-    fn change(&self, index: u32, before: Charge, now: Charge) {
+    /// Whoever `goes_on` with a long line keeps an exemption, however little it holds yet.
+    fn change(&self, index: u32, before: Charge, now: Charge, goes_on: bool) {
         let held = self.held.get() - before.held as usize + now.held as usize;
         self.held.set(held);
         self.uploads.set(self.uploads.get() - before.upload as usize + now.upload as usize);
@@ -315,9 +404,10 @@ impl ConnectionMemory {
         }
         if self.exempt.get() == Some(index) {
             self.exempt_bytes.set(now.total());
-            if now == Charge::default() {
-                self.exempt.set(None);
-                self.freed.set(true);
+            // What it holds besides must not keep the others waiting.
+            let rest = now.total() - now.queued as usize;
+            if rest <= SHORT_BYTES && !goes_on || self.used() <= self.part(part::LONG) {
+                self.end_exemption();
             }
         }
         if now.total() < before.total() {
@@ -327,7 +417,7 @@ impl ConnectionMemory {
 
     /// Whether usage has been low for a while after a peak: the time to return memory to the
     /// operating system. Call it periodically; true once per peak.
-    pub fn has_ebbed(&self, now: Instant) -> bool {
+    pub(super) fn has_ebbed(&self, now: Instant) -> bool {
         if self.recent_peak.replace(self.total_held()) >= MUCH_BYTES {
             self.much_at.set(Some(now));
             return false;
@@ -340,207 +430,49 @@ impl ConnectionMemory {
     }
 
     /// Records that another resource was released that connections may wait for.
-    pub fn note_freed(&self) {
+    pub(super) fn note_freed(&self) {
         self.freed.set(true);
     }
 
     /// Whether it is worth retrying denied requests.
-    pub fn take_freed(&self) -> bool {
+    pub(super) fn take_freed(&self) -> bool {
         self.freed.take()
     }
 
     /// Whether a request was denied since [`ConnectionMemory::take_wanted`].
-    pub fn is_wanted(&self) -> bool {
+    pub(super) fn is_wanted(&self) -> bool {
         self.wanted.get()
     }
 
     /// Whether a request was denied because others hold too much. Once true, false until it happens
     /// again.
-    pub fn take_wanted(&self) -> bool {
+    pub(super) fn take_wanted(&self) -> bool {
         self.wanted.take() || self.total_held() > self.share
     }
 
     /// Whether released memory has not been requested since.
-    pub fn is_freed(&self) -> bool {
+    pub(super) fn is_freed(&self) -> bool {
         self.freed.get()
     }
 
     /// Bytes to release until there is some room again.
-    pub fn excess(&self) -> usize {
-        (self.used() + self.share / 8).saturating_sub(self.share)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MIB: usize = 1 << 20;
-
-    fn holding(bytes: usize, reserved: usize) -> Holding {
-        Holding { bytes, reserved, ..Holding::default() }
+    pub(super) fn excess(&self) -> usize {
+        self.used().saturating_sub(self.part(part::LONG))
     }
 
-    fn account() -> (Rc<ConnectionMemory>, Vec<Charge>) {
-        (ConnectionMemory::new(8 * MIB, 256 << 10), vec![Charge::default(); 100])
+    /// Bytes to release until half of the share is free: many may have waited, and stall as soon as they are
+    /// admitted.
+    pub(super) fn shortage(&self) -> usize {
+        self.total_held().max(self.used()).saturating_sub(self.part(part::GENEROUS))
     }
 
-    #[test]
-    fn what_is_short_is_not_counted() {
-        let (memory, mut charges) = account();
-        for (charge, index) in charges.iter_mut().zip(0..) {
-            memory.settle(index, charge, holding(UNCOUNTED_BYTES, 0));
+    /// The connection that has the exemption waits for its client: others may have it meanwhile. False if so
+    /// much is held already that they would only keep each other from finishing.
+    pub(super) fn pass_on_exemption(&self) -> bool {
+        let passes = self.total_held() <= self.part(part::ALL - part::QUEUED);
+        if passes {
+            self.end_exemption();
         }
-        assert_eq!((memory.figures(), memory.restraint()), ((0, 0), 0));
-    }
-
-    #[test]
-    fn the_more_is_held_the_less_each_may_hold() {
-        let (memory, mut charges) = account();
-        let mut limits = Vec::new();
-        for (charge, index) in charges.iter_mut().zip(0..) {
-            memory.settle(index, charge, holding(100 << 10, 0));
-            limits.push(memory.output_bytes_max());
-        }
-        assert!(limits.is_sorted_by(|earlier, later| earlier >= later), "{limits:?}");
-        assert_eq!((limits[0], limits[99]), (256 << 10, 1 << 10));
-        for (charge, index) in charges.iter_mut().zip(0..) {
-            memory.settle(index, charge, holding(0, 0));
-        }
-        assert_eq!((memory.figures().0, memory.restraint()), (0, 0));
-        assert!(memory.figures().1 > 8 * MIB && memory.take_freed());
-    }
-
-    #[test]
-    fn one_answer_is_let_go_although_it_does_not_fit() {
-        let (memory, mut charges) = account();
-        memory.settle(0, &mut charges[0], holding(9 * MIB, 0));
-        assert!(!memory.reserve(1, &mut charges[1], MIB, Claim::Usual));
-        assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known));
-        assert!(!memory.reserve(2, &mut charges[2], MIB, Claim::Known), "one at a time");
-        assert!(memory.take_wanted());
-        assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known), "but for its next one");
-        memory.take_freed();
-        memory.settle(1, &mut charges[1], holding(MIB, 0));
-        assert!(memory.reserve(3, &mut charges[3], UNCOUNTED_BYTES, Claim::Usual), "short ones go");
-        assert!(!memory.reserve(2, &mut charges[2], MIB, Claim::Known), "it is not sent yet");
-        memory.settle(1, &mut charges[1], holding(0, 0));
-        assert!(memory.take_freed());
-        assert!(memory.reserve(2, &mut charges[2], MIB, Claim::Known));
-    }
-
-    #[test]
-    fn a_line_beyond_the_share_keeps_no_short_answer_waiting() {
-        let (memory, mut charges) = account();
-        memory.settle(0, &mut charges[0], holding(7 * MIB, 0));
-        assert!(memory.admits(1, 8 * MIB), "one may be longer than what is left");
-        memory.settle(1, &mut charges[1], holding(8 * MIB, 0));
-        assert!(memory.reserve(2, &mut charges[2], SHORT_BYTES, Claim::Known));
-        assert!(!memory.reserve(3, &mut charges[3], MIB, Claim::Known));
-        memory.settle(1, &mut charges[1], holding(0, 0));
-        assert_eq!((memory.exempt.get(), memory.exempt_bytes.get()), (None, 0));
-    }
-
-    /// How many of a hundred connections may begin an upload of a megabyte.
-    fn uploads(memory: &ConnectionMemory, charges: &mut [Charge]) -> usize {
-        let mut admits = |at: usize| memory.admits_upload(at as u32, &mut charges[at], MIB);
-        (0..100).filter(|at| admits(*at)).count()
-    }
-
-    #[test]
-    fn uploads_leave_room_for_answers_and_long_answers_for_short_ones() {
-        let (memory, mut charges) = account();
-        assert_eq!(uploads(&memory, &mut charges), 7, "three quarters, and one gets through");
-        assert!(memory.take_wanted());
-        assert!(memory.admits_upload(2, &mut charges[2], MIB), "it has begun");
-        assert!(!memory.reserve(98, &mut charges[98], 2 * SHORT_BYTES, Claim::Usual));
-        assert!(memory.reserve(99, &mut charges[99], SHORT_BYTES, Claim::Known));
-        for (charge, index) in charges.iter_mut().zip(0..) {
-            memory.settle(index, charge, Holding::default());
-        }
-        assert_eq!((memory.used(), memory.exempt.get()), (0, None));
-    }
-
-    #[test]
-    fn neither_uploads_nor_long_answers_keep_the_others_waiting() {
-        let (memory, mut charges) = account();
-        memory.set_waiters(Waiters { answers: true, uploads: false });
-        assert_eq!(uploads(&memory, &mut charges), 4, "three eighths, and one gets through");
-        let (memory, mut charges) = account();
-        memory.set_waiters(Waiters { answers: true, uploads: true });
-        memory.settle(0, &mut charges[0], holding(4 * MIB, 0));
-        assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known), "one gets through");
-        assert!(!memory.reserve(2, &mut charges[2], MIB, Claim::Known));
-        assert!(memory.admits_upload(3, &mut charges[3], MIB));
-    }
-
-    #[test]
-    fn what_waits_does_not_keep_itself_waiting() {
-        let (memory, mut charges) = account();
-        for (charge, index) in charges.iter_mut().zip(0..) {
-            memory.settle(index, charge, Holding { queued: 28 << 10, ..Holding::default() });
-        }
-        assert!(memory.figures().0 > 7 * MIB / 4);
-        assert_eq!(uploads(&memory, &mut charges), 7);
-    }
-
-    #[test]
-    fn whoever_may_exceed_the_share_waits_for_nobody() {
-        let memory = ConnectionMemory::new(80 * MIB, 256 << 10);
-        let mut charges = vec![Charge::default(); 100];
-        memory.settle(0, &mut charges[0], holding(75 * MIB, 0));
-        assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known), "beyond the share");
-        memory.settle(0, &mut charges[0], holding(0, 0));
-        for (charge, index) in charges[2..6].iter_mut().zip(2..) {
-            assert!(memory.reserve(index, charge, MIB, Claim::Known));
-        }
-        assert_eq!(memory.privileged(), [Some(1), Some(5)]);
-        assert!(!memory.reserve(8, &mut charges[8], MIB, Claim::Known), "too many are in transit");
-        assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known));
-    }
-
-    #[test]
-    fn memory_has_ebbed_once_when_little_was_held_for_a_while_after_much() {
-        let (memory, mut charges) = account();
-        let start = Instant::from_millis(1_700_000_000_000);
-        assert!(!memory.has_ebbed(start));
-        memory.settle(0, &mut charges[0], holding(2 * MIB, 0));
-        memory.settle(0, &mut charges[0], holding(0, 0));
-        assert!(!memory.has_ebbed(start), "it was much in between");
-        assert!(!memory.has_ebbed(start.after(EBB / 2)));
-        memory.settle(0, &mut charges[0], holding(2 * MIB, 0));
-        assert!(!memory.has_ebbed(start.after(EBB)), "it is again");
-        memory.settle(0, &mut charges[0], holding(0, 0));
-        assert!(!memory.has_ebbed(start.after(EBB)));
-        assert!(!memory.has_ebbed(start.after(EBB + EBB / 2)));
-        assert!(memory.has_ebbed(start.after(EBB * 2)));
-        assert!(!memory.has_ebbed(start.after(EBB * 9)), "once");
-    }
-
-    #[test]
-    fn few_long_answers_are_under_way_at_a_time() {
-        let memory = ConnectionMemory::new(80 * MIB, 256 << 10);
-        let mut charges = vec![Charge::default(); 100];
-        let mut let_go = 0;
-        for (charge, index) in charges.iter_mut().zip(0..) {
-            let_go += usize::from(memory.reserve(index, charge, MIB, Claim::Known));
-        }
-        let first = UNDER_WAY_BYTES / MIB;
-        assert_eq!(let_go, first + 1, "one goes in any case");
-        memory.settle(first as u32, &mut charges[first], holding(MIB, 0));
-        assert!(memory.take_freed() && !memory.take_wanted(), "its value is there");
-        assert!(memory.reserve(99, &mut charges[99], 9 * MIB, Claim::Known));
-        assert!(!memory.reserve(98, &mut charges[98], MIB, Claim::Known));
-    }
-
-    #[test]
-    fn generous_allowances_leave_half_for_those_that_are_needed() {
-        let (memory, mut charges) = account();
-        let mut granted = |claim| {
-            (0..100).filter(|&i| memory.reserve(i, &mut charges[i as usize], MIB, claim)).count()
-        };
-        assert_eq!(granted(Claim::Generous), 2);
-        assert_eq!(granted(Claim::Usual), 2);
-        assert_eq!(memory.restraint(), 0, "what may come restrains nobody");
+        passes
     }
 }

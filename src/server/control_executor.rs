@@ -11,8 +11,7 @@ use std::sync::Arc;
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
 use socket2::Socket;
 
-use super::cluster::driver::ClusterDriver;
-use super::cluster::names;
+use super::cluster::driver::{ClusterDriver, names};
 use super::cluster::sockets::ClusterSockets;
 use super::control_mesh::ControlMesh;
 use super::mesh::MessageLane;
@@ -23,7 +22,7 @@ use super::{REACTOR_MEMORY_BYTES, admin, glommio_fd};
 ///
 /// # Errors
 /// If the kernel refuses its rings or its thread.
-pub fn start(
+pub(super) fn start(
     node: Arc<Node>,
     lanes: Vec<MessageLane>,
     admin: Option<Socket>,
@@ -45,11 +44,12 @@ async fn run(
     hash_seed: u64,
 ) {
     let mesh = Rc::new(ControlMesh::new(node.clone(), lanes));
+    let cluster = Rc::new(OnceCell::new());
     let pages = admin.map(|socket| {
         let listener = glommio_fd::listener(socket);
-        glommio::spawn_local(admin::serve(listener, node.clone(), mesh.clone()))
+        let pages = admin::serve(listener, node.clone(), mesh.clone(), cluster.clone());
+        glommio::spawn_local(pages)
     });
-    let cluster = Rc::new(OnceCell::new());
     if let Some(sockets) = others {
         let started = start_cluster(node.clone(), mesh.clone(), sockets, hash_seed);
         let cluster = cluster.clone();

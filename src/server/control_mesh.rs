@@ -12,8 +12,7 @@ use event_listener::Event;
 use futures_lite::future::or;
 use glommio::sync::Semaphore;
 
-use super::cluster::CoreEvent;
-use super::core_message::{CoreMessage, CoreQuery, CoreReply};
+use super::core_message::{CoreEvent, CoreMessage, CoreQuery, CoreReply};
 use super::mesh::MessageLane;
 use super::node::Node;
 use crate::stats::{ConnectionStats, CoreStats};
@@ -22,7 +21,7 @@ use crate::stats::{ConnectionStats, CoreStats};
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The control executor's lanes to all cores.
-pub struct ControlMesh {
+pub(super) struct ControlMesh {
     node: Arc<Node>,
     /// In core order.
     lanes: RefCell<Vec<MessageLane>>,
@@ -36,7 +35,7 @@ pub struct ControlMesh {
 
 /// Which statistics to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StatsRequest {
+pub(super) enum StatsRequest {
     /// Those of each core.
     Totals,
     /// Those of each core and connection.
@@ -45,9 +44,9 @@ pub enum StatsRequest {
 
 /// The statistics of a core.
 #[derive(Debug, Default)]
-pub struct CoreReport {
+pub(super) struct CoreReport {
     /// Its own.
-    pub figures: Box<CoreStats>,
+    pub stats: Box<CoreStats>,
     /// Its connections, if requested.
     pub connections: Vec<ConnectionStats>,
 }
@@ -64,7 +63,7 @@ struct Collection {
 
 impl ControlMesh {
     /// The control executor of `node`, with its lanes to the cores.
-    pub fn new(node: Arc<Node>, lanes: Vec<MessageLane>) -> Self {
+    pub(super) fn new(node: Arc<Node>, lanes: Vec<MessageLane>) -> Self {
         Self {
             node,
             lanes: RefCell::new(lanes),
@@ -76,7 +75,7 @@ impl ControlMesh {
     }
 
     /// Sends a message to core `core`.
-    pub fn send(&self, core: usize, message: CoreMessage) {
+    pub(super) fn send(&self, core: usize, message: CoreMessage) {
         let lane = &mut self.lanes.borrow_mut()[core];
         lane.waiting().push_back(message);
         self.publish(core, lane);
@@ -89,7 +88,7 @@ impl ControlMesh {
     }
 
     /// Takes what the cores have sent, and wakes the tasks that wait. Call it whenever the bell has rung.
-    pub fn receive(&self) {
+    pub(super) fn receive(&self) {
         for core in 0..self.node.config.core_count() {
             loop {
                 let message = self.lanes.borrow_mut()[core].take();
@@ -118,18 +117,18 @@ impl ControlMesh {
     }
 
     /// The next event that a core has reported for the cluster driver.
-    pub fn next_event(&self) -> Option<CoreEvent> {
+    pub(super) fn next_event(&self) -> Option<CoreEvent> {
         self.events.borrow_mut().pop_front()
     }
 
     /// Wakes the tasks that wait for a condition which has changed here.
-    pub fn notify(&self) {
+    pub(super) fn notify(&self) {
         self.news.notify(usize::MAX);
     }
 
     /// Waits for a condition. Whoever changes it rings the control executor's bell, or calls
     /// [`ControlMesh::notify`].
-    pub async fn until(&self, is_so: impl Fn() -> bool) {
+    pub(super) async fn until(&self, is_so: impl Fn() -> bool) {
         while !is_so() {
             self.news.listen().await;
         }
@@ -139,7 +138,7 @@ impl ControlMesh {
     ///
     /// # Errors
     /// The first core that does not reply in time.
-    pub async fn collect(&self, request: StatsRequest) -> Result<Vec<CoreReport>, usize> {
+    pub(super) async fn collect(&self, request: StatsRequest) -> Result<Vec<CoreReport>, usize> {
         let _turn = self.collecting.acquire_permit(1).await.expect("it is never closed");
         let mut queries = vec![CoreQuery::Stats];
         if request == StatsRequest::Connections {
@@ -179,7 +178,7 @@ impl ControlMesh {
         }
         let report = &mut collection.reports[core];
         match reply {
-            CoreReply::Stats(figures) => report.figures = figures,
+            CoreReply::Stats(stats) => report.stats = stats,
             CoreReply::Connections { connections, next } => {
                 report.connections.extend(connections);
                 if let Some(from) = next {
@@ -199,7 +198,7 @@ mod tests {
 
     use super::*;
     use crate::config::Config;
-    use crate::server::mesh::Doorbell;
+    use crate::server::doorbell::Doorbell;
     use ringlane_cluster::flushed::Flushed;
     use ringlane_cluster::version::Version;
     use ringlane_types::key::Databases;
@@ -208,7 +207,7 @@ mod tests {
     fn pair() -> (ControlMesh, MessageLane) {
         let bell = || Doorbell::new(File::open("/dev/null").expect("/dev/null opens").into());
         let config = Config { cpus: vec![0], ..Config::default() };
-        let node = Arc::new(Node::new(config, [bell(), bell()].into()));
+        let node = Arc::new(Node::new(config, [bell(), bell()].into(), None));
         let (near, far) = MessageLane::pair();
         (ControlMesh::new(node, vec![near]), far)
     }

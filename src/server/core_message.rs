@@ -7,18 +7,53 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use super::cluster::{CoreCommand, CoreEvent};
-use super::mesh::ReplyTo;
+use super::links::NewLink;
+use super::net_ring::Token;
 use crate::config::ListenerKind;
+use crate::stats::slot_map::SlotMap;
 use crate::stats::{ConnectionStats, CoreStats};
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_cluster::dialler::LinkId;
+use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::governor_notice::GovernorNotice;
+use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_engine::{PrefixCounters, Transaction};
 use ringlane_protocol::admin_command::Classes;
 use ringlane_protocol::resp::{ClientAction, ClientFilter};
 use ringlane_protocol::text::Dump;
+use ringlane_pubsub::ChangedKeys;
+use ringlane_ring::slot_of;
 use ringlane_shard::{ReassignOutcome, ScanCursor};
+use ringlane_types::ValueType;
+use ringlane_types::call::Function;
 use ringlane_types::channel::{ChannelKind, Publication};
-use ringlane_types::key::{Database, Databases};
+use ringlane_types::key::{Database, Databases, KeyBuf};
 use ringlane_types::time::Instant;
+
+/// The receiver of an answer: a connection of the requesting core and its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplyTo {
+    /// The connection.
+    pub token: Token,
+    /// The request's number in its pipeline.
+    pub sequence: u32,
+}
+
+impl ReplyTo {
+    /// How the engine names a request of a client of core `core`.
+    #[inline]
+    pub fn asker(self, core: u32) -> ClientRef {
+        let Token { index, generation } = self.token;
+        ClientRef { core, connection: index, generation, sequence: self.sequence }
+    }
+
+    /// The connection and request that [`ReplyTo::asker`] names.
+    #[inline]
+    pub fn of(asker: &ClientRef) -> Self {
+        let token = Token { index: asker.connection, generation: asker.generation };
+        Self { token, sequence: asker.sequence }
+    }
+}
 
 /// A message from one core to another, or between one and the control executor.
 #[derive(Debug)]
@@ -35,10 +70,71 @@ pub enum CoreMessage {
     Publications(Vec<(Option<ReplyTo>, Publication)>),
     /// How many subscribers messages of the receiver's clients have had.
     Receivers(Vec<(ReplyTo, u32)>),
+    /// Keys that have changed, for clients of the receiver that keep their values.
+    Changes(ChangedKeys),
+    /// Everything was flushed on all cores: clients that keep values are told so.
+    Flushed,
+    /// About clients that wait for an element.
+    Wait(WaitMessage),
     /// What the control executor tells a core about the cluster.
     Command(CoreCommand),
     /// What a core reports to the control executor about the cluster.
     Event(CoreEvent),
+}
+
+/// What the core of a client that waits for an element, its home, and the owners of keys tell each other.
+#[derive(Clone, Debug)]
+pub enum WaitMessage {
+    /// Take an element of a key for client `id`.
+    Pop {
+        /// The client's core.
+        home: u32,
+        /// Its number there.
+        id: u64,
+        /// What takes the element.
+        function: Function,
+        /// The key.
+        key: KeyBuf,
+    },
+    /// The answer for the client, if there was an element.
+    Popped {
+        /// The client.
+        id: u64,
+        /// The answer.
+        element: Option<Vec<u8>>,
+    },
+    /// Tell the client when the key has elements.
+    List {
+        /// The client.
+        client: WaitingClient,
+        /// What will take them.
+        function: Function,
+        /// The key.
+        key: KeyBuf,
+    },
+    /// It has, and it is this client's turn.
+    Ready {
+        /// The client.
+        id: u64,
+    },
+    /// The client waits no longer.
+    Forget {
+        /// The client.
+        client: WaitingClient,
+        /// The key.
+        key: KeyBuf,
+    },
+}
+
+/// A client that waits for an element; who has waited longer is less.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaitingClient {
+    /// When it began to.
+    pub since: Instant,
+    /// Its core.
+    pub home: u32,
+    /// Its number there.
+    pub id: u64,
 }
 
 /// A query to a core.
@@ -59,6 +155,8 @@ pub enum CoreQuery {
     ResetCounters,
     /// At this time, invalidate everything stored there before it, on all nodes of the cluster.
     FlushAll(Databases, Instant),
+    /// Leave requests of clients alone until this time.
+    Pause(Instant),
     /// Use at most this much memory, in bytes.
     MemoryLimit(u64),
     /// Move a page between slab classes.
@@ -67,8 +165,10 @@ pub enum CoreQuery {
     Items(ItemsQuery),
     /// List keys from a position.
     Keys(KeysQuery),
-    /// Its channels with subscribers.
+    /// List channels with subscribers.
     Channels(ChannelsQuery),
+    /// The number of its subscribers to each of these names, which are a command's arguments.
+    Subscribers(ChannelKind, Vec<u8>),
     /// Describe or close some of its connections.
     Clients(ClientsQuery),
 }
@@ -86,13 +186,15 @@ pub struct ClientsQuery {
     pub from: usize,
 }
 
-/// Which channels with subscribers to list.
+/// Which names with subscribers to list: those that match a pattern, or all.
 #[derive(Clone, Debug)]
-pub enum ChannelsQuery {
-    /// Those that match a pattern, or all, from a position on.
-    Matching(ChannelKind, Option<Vec<u8>>, usize),
-    /// These names, as a command's arguments.
-    Named(ChannelKind, Vec<u8>),
+pub struct ChannelsQuery {
+    /// Their kind.
+    pub kind: ChannelKind,
+    /// What they must match.
+    pub pattern: Option<Vec<u8>>,
+    /// Position to continue from.
+    pub from: usize,
 }
 
 /// Which keys to list.
@@ -102,10 +204,59 @@ pub struct KeysQuery {
     pub database: Database,
     /// Position of the walk to continue from; 0 for its beginning.
     pub position: u64,
+    /// Instead, begin after this share of the walk, in 2^32ths.
+    pub share: Option<u32>,
     /// What keys must match.
     pub pattern: Option<Vec<u8>>,
+    /// What kind of value they must have.
+    pub value_type: Option<ValueType>,
+    /// Slots that are wanted.
+    pub slots: KeySlots,
+    /// How many keys to return at most.
+    pub keys_max: usize,
     /// About how many records to look at.
     pub limit: u32,
+    /// About how many bytes of keys to return.
+    pub bytes_max: usize,
+}
+
+impl KeysQuery {
+    /// All keys of a database, with what fits into a slice.
+    pub fn all(database: Database) -> Self {
+        Self {
+            database,
+            position: 0,
+            share: None,
+            pattern: None,
+            value_type: None,
+            slots: KeySlots::All,
+            keys_max: usize::MAX,
+            limit: 0,
+            bytes_max: 0,
+        }
+    }
+}
+
+/// The slots of Redis' cluster mode in which keys are wanted.
+#[derive(Clone, Debug)]
+pub enum KeySlots {
+    /// Any.
+    All,
+    /// This one.
+    One(u16),
+    /// Those for which clients are sent to this node.
+    Own(Arc<SlotMap>),
+}
+
+impl KeySlots {
+    /// Whether `key` is in one of them.
+    pub fn include(&self, key: &[u8]) -> bool {
+        match self {
+            Self::All => true,
+            Self::One(slot) => slot_of(key) == *slot,
+            Self::Own(map) => map.is_own(slot_of(key)),
+        }
+    }
 }
 
 /// Which items to list, and how.
@@ -119,6 +270,17 @@ pub struct ItemsQuery {
     pub cursor: ScanCursor,
     /// Maximum number of items to list.
     pub limit: u32,
+}
+
+/// Some of what a core lists.
+#[derive(Debug)]
+pub struct Slice {
+    /// A part of the answer.
+    pub bytes: Vec<u8>,
+    /// How many things it tells of.
+    pub count: usize,
+    /// Position to continue from, unless those were all.
+    pub next: Option<u64>,
 }
 
 /// A reply.
@@ -141,26 +303,10 @@ pub enum CoreReply {
     MemoryLimit(bool),
     /// Whether a page moves.
     Reassigned(ReassignOutcome),
-    /// Channels with the number of their subscribers, and what to ask for the others, if there are any.
-    Channels(Vec<(Vec<u8>, usize)>, Option<ChannelsQuery>),
-    /// Some of its connections are described or closed.
-    Clients {
-        /// A line about each, if they are described.
-        lines: Vec<u8>,
-        /// How many.
-        count: usize,
-        /// Slot to continue from, unless those were all.
-        next: Option<usize>,
-    },
-    /// Some of its keys.
-    Keys {
-        /// The keys, as answers hold them.
-        keys: Vec<u8>,
-        /// How many.
-        count: usize,
-        /// Position to continue from, unless those were all.
-        next: Option<u64>,
-    },
+    /// The number of its subscribers to each name.
+    Subscribers(Vec<usize>),
+    /// Some of its keys, channels or connections.
+    Slice(Slice),
     /// Lines for some items, and the position to continue from unless those were all.
     Items {
         /// The lines.
@@ -170,4 +316,36 @@ pub enum CoreReply {
         /// Position to continue from.
         next: Option<ScanCursor>,
     },
+}
+
+/// A message from the control executor to a core.
+#[derive(Debug)]
+pub enum CoreCommand {
+    /// A link with a core of another node.
+    Link(NewLink),
+    /// Close links with this boot of a node or earlier ones.
+    Unlink(NodeKey, Boot),
+    /// A notice for all cores. All links close when the node begins a new boot.
+    Notice(GovernorNotice),
+}
+
+/// A message from a core to the control executor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CoreEvent {
+    /// A link of this core is gone.
+    Lost {
+        /// Its two ends.
+        link: LinkId,
+        /// The dial it came from.
+        serial: u64,
+    },
+    /// All data assigned to the core up to the roster of this epoch has arrived.
+    Settled {
+        /// The core.
+        core: u16,
+        /// The epoch.
+        epoch: u64,
+    },
+    /// A client flushes everything up to this, on all nodes.
+    Flush(Flushed),
 }

@@ -14,32 +14,44 @@ use std::sync::atomic::Ordering;
 use bumpalo::Bump;
 
 use super::agenda::Agenda;
-use super::commands::NodeCommands;
 use super::connection::{Connection, Life, List, Receive};
-use super::connection_memory::{ConnectionMemory, Holding};
+use super::connection_memory::{ConnectionMemory, Holding, UNCOUNTED_BYTES};
 use super::connection_table::ConnectionTable;
-use super::core_figures::EdgeFigures;
 use super::listener::Listener;
-use super::listings;
-use super::logins::Strangers;
-use super::mesh::ReplyTo;
-use super::messages::Publications;
 use super::missed_ends::Unchecked;
 use super::net_ring::{SendBuffer, Token, loans};
 use super::node::Node;
 use super::outbound::{ConnectionOutbox, Outbound};
 use super::poll_policy::PollPolicy;
 use super::sampler::Sampler;
-use super::stalled::Watches;
-use super::transport::{LayerTurn, Transport};
-use super::waiting::Waiting;
+use super::transport::Transport;
 use crate::stats::{ConnectionCounters, ConnectionStats};
-use ringlane_engine::{Engine, Session, Stop};
-use ringlane_protocol::command_stats::Failure;
-use ringlane_protocol::pipeline::Completion;
+use ringlane_engine::{Engine, Outbox, Session, Stop};
 use ringlane_protocol::{Context, Limits};
-use ringlane_types::request::Response;
+use ringlane_pubsub::ChangedKeys;
 use ringlane_types::time::Instant;
+
+mod answers;
+mod blocking;
+mod commands;
+mod layers;
+mod messages;
+mod notifications;
+mod stalled;
+mod stats;
+mod strangers;
+mod transactions;
+mod uploads;
+mod waiting;
+
+use blocking::Waits;
+use commands::{NodeCommands, listings};
+use layers::LayerTurn;
+use messages::Publications;
+use stalled::Watches;
+use stats::EdgeStats;
+use strangers::Strangers;
+use waiting::Waiting;
 
 /// Quantum of one connection: requests processed before the others get their turn. The cost of one
 /// is bounded by the buffer limits; most cost less than a tenth of a microsecond.
@@ -51,8 +63,9 @@ pub(super) const TURN_REQUESTS: i32 = 4096;
 /// Items evicted or moved per turn to make room for long values; each costs about half a
 /// microsecond.
 const ROOM_PER_TURN: u32 = 512;
-/// How many requests a node command counts as, since all cores have to answer it.
-const COMMAND_REQUESTS: u32 = 512;
+/// How many requests a node command counts as, for the turn and for the connection, since all cores have to
+/// answer it.
+const COMMAND_REQUESTS: i32 = 512;
 /// How many bytes of input count as one request: of a value, which is copied, and of an incomplete
 /// line, which is also scanned.
 const VALUE_BYTES_PER_REQUEST: usize = 256;
@@ -61,9 +74,6 @@ const LINE_BYTES_PER_REQUEST: usize = 32;
 const SHORT_INPUT_BYTES: usize = 12 << 10;
 /// A longer line counts as an upload while it arrives.
 pub(super) const LONG_LINE_BYTES: usize = 64 << 10;
-/// Requests of one connection that may wait if connection memory is used up, in bytes. Whoever sends more
-/// is disconnected.
-const HELD_INPUT_BYTES: usize = 32 << 10;
 /// Capacity that an output buffer may retain between uses.
 const OUTPUT_BYTES_KEPT: usize = 64 << 10;
 /// Output buffers kept for reuse.
@@ -77,15 +87,25 @@ pub(super) struct CoreState {
     pub(super) scratch: Rc<Bump>,
     pub(super) connections: ConnectionTable,
     pub(super) now: Instant,
+    /// Until then requests of clients wait: CLIENT PAUSE.
+    paused_until: Instant,
     /// Counters of connection events.
     pub(super) counters: ConnectionCounters,
     /// Node commands in progress that arrived at this core.
-    pub(super) node_commands: NodeCommands,
+    node_commands: NodeCommands,
     /// Messages of other cores' clients that are still to be queued for subscribers here.
-    pub(super) publications: Publications,
+    publications: Publications,
+    /// Keys that have changed, of which clients of this core are still to be told.
+    changes: VecDeque<ChangedKeys>,
+    /// Requests wait until subscribers of some core have been told of enough changes.
+    is_held_back: bool,
+    /// Whether other cores know that this one cannot keep up.
+    is_behind: bool,
+    /// Clients that wait for an element.
+    waits: Waits,
     /// Answers of a command for tests.
     #[cfg(test)]
-    pub(super) later: super::later::Later,
+    later: commands::later::Later,
     /// Measures some of the commands.
     sampler: Sampler,
     /// This core's listeners, for `stats conns`.
@@ -93,18 +113,18 @@ pub(super) struct CoreState {
     /// Connections that the turn has to look at.
     pub(super) agenda: Agenda,
     /// Connections that wait, by what they wait for.
-    pub(super) waiting: Waiting,
+    waiting: Waiting,
     /// Connections that had to log in.
-    pub(super) strangers: Strangers,
+    strangers: Strangers,
     /// What the layers of connections share that have one.
-    pub(super) layers: LayerTurn,
+    layers: LayerTurn,
     /// The memory account of the connections.
     pub(super) memory: Rc<ConnectionMemory>,
     /// Tracks stalled holders of it while others need some.
-    pub(super) watches: Watches,
+    watches: Watches,
     /// Connections that hold a long value for another core or node, in the order in which they were
     /// last examined. Some entries are stale.
-    pub(super) uploads: VecDeque<Token>,
+    uploads: VecDeque<Token>,
     /// Requests that the turn may still process before it is long.
     pub(super) turn_left: i32,
     /// Connections whose receive may have missed the end of the stream.
@@ -112,7 +132,7 @@ pub(super) struct CoreState {
     pub(super) spare_outputs: Vec<Vec<u8>>,
     pub(super) poll_policy: PollPolicy,
     /// Figures of its links and its net ring at the last heartbeat.
-    pub(super) edge_figures: EdgeFigures,
+    pub(super) edge_stats: EdgeStats,
 }
 
 impl CoreState {
@@ -130,10 +150,15 @@ impl CoreState {
             scratch: Rc::new(Bump::new()),
             connections: ConnectionTable::default(),
             now,
-            edge_figures: EdgeFigures::default(),
+            paused_until: Instant::default(),
+            edge_stats: EdgeStats::default(),
             counters: ConnectionCounters::default(),
             node_commands: NodeCommands::default(),
             publications: Publications::new(),
+            changes: VecDeque::new(),
+            is_held_back: false,
+            is_behind: false,
+            waits: Waits::default(),
             #[cfg(test)]
             later: Default::default(),
             sampler: Sampler::default(),
@@ -199,6 +224,9 @@ impl CoreState {
 
     /// Handles bytes received for a connection.
     pub(super) fn input(&mut self, index: u32, bytes: &[u8], outbound: &mut Outbound<'_>) {
+        if self.is_paused() {
+            return self.hold_input(index, bytes, outbound);
+        }
         let connection = self.connections.at(index);
         if connection.life >= Life::Draining {
             return;
@@ -209,15 +237,18 @@ impl CoreState {
             !is_first || bytes.len() > SHORT_INPUT_BYTES || self.turn_left < -TURN_REQUESTS;
         if is_first && !connection.is_stalled() && !(can_wait && self.turn_left <= 0) {
             let consumed = self.process(index, bytes, outbound);
-            self.connections.at(index).pending.extend(&bytes[consumed..]);
+            let rest = &bytes[consumed..];
+            if !self.admits_input(index, rest.len()) {
+                return self.close_for_memory(index);
+            }
+            self.connections.at(index).pending.extend(rest);
             self.charge_input(index, bytes.len());
+            self.hold_back_line(index);
         } else {
             if !self.admits_input(index, bytes.len())
                 && !self.refuse_waiting_upload(index, outbound)
             {
-                self.connections.at(index).abort();
-                self.counters.uploads_refused += 1;
-                return self.mark_dirty(index);
+                return self.close_for_memory(index);
             }
             let connection = self.connections.at(index);
             connection.pending.extend(bytes);
@@ -225,6 +256,10 @@ impl CoreState {
                 if self.turn_left > 0 {
                     self.process_pending(index, outbound);
                     self.charge_input(index, bytes.len());
+                    self.hold_back_line(index);
+                } else if is_first && bytes.len() <= SHORT_INPUT_BYTES {
+                    self.waiting.list_first(connection);
+                    self.waiting.has_backlog = true;
                 } else {
                     self.yield_turn(index);
                 }
@@ -240,15 +275,35 @@ impl CoreState {
         self.waiting.has_backlog = true;
     }
 
-    /// Whether `bytes` more may wait for a connection. A line may be long, but many together may not; nor may
-    /// many requests that wait, though there is some room for what was sent before they had to.
+    /// Whether `bytes` more may wait for a connection. It has sent them before it could know, so there is room
+    /// for much.
     fn admits_input(&self, index: u32, bytes: usize) -> bool {
         let connection = self.connections.get(index).expect("it has sent something");
         let waiting_bytes = connection.pending.len() + bytes;
-        if connection.is_stalled() {
-            waiting_bytes <= HELD_INPUT_BYTES || self.memory.admits_excess(bytes)
+        waiting_bytes <= UNCOUNTED_BYTES || self.memory.admits_excess(bytes)
+    }
+
+    /// Closes a connection that has sent more than there is memory for.
+    #[cold]
+    fn close_for_memory(&mut self, index: u32) {
+        self.connections.at(index).abort();
+        self.counters.uploads_refused += 1;
+        self.mark_dirty(index);
+    }
+
+    /// Has a connection in the middle of a long line wait if there is no room for more of it.
+    #[inline]
+    pub(super) fn hold_back_line(&mut self, index: u32) {
+        let connection = self.connections.at(index);
+        if !connection.has_long_line() || connection.session.decoder.is_stranger() {
+            return;
+        }
+        if self.memory.admits(index, connection.next_receive_bytes()) {
+            // Others may be about to ask in the same turn.
+            let holding = connection.holding();
+            self.memory.settle(index, &mut connection.charge, holding);
         } else {
-            waiting_bytes <= LONG_LINE_BYTES || self.memory.admits(index, bytes)
+            self.waiting.await_upload_room(connection);
         }
     }
 
@@ -293,14 +348,14 @@ impl CoreState {
             let quantum = session.quantum;
             let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge };
             let sample = self.sampler.begin(&self.engine.commands, self.now);
+            let noted = self.engine.shard.changes_noted();
             let fed = self.engine.feed(session, &input[at..], &context, out, &mut outbox);
+            self.engine.sign_changes(session, noted, || outbox.asker(0));
             if let Some(sample) = sample {
                 sample.end(&mut self.engine.commands);
             }
             at += fed.consumed;
-            let taken = quantum - session.quantum;
-            self.turn_left = self.turn_left.saturating_sub(taken);
-            let awaits_others = outbound.mesh.is_full() || self.engine.is_saturated();
+            self.turn_left = self.turn_left.saturating_sub(quantum - session.quantum);
             match fed.stop {
                 Stop::QuantumUsed => {
                     self.yield_turn(index);
@@ -317,7 +372,7 @@ impl CoreState {
                 Stop::HeldBack => {
                     connection.input.hold_back();
                     // Its own limits end with an answer or send of this connection.
-                    if awaits_others {
+                    if outbound.mesh.is_full() || self.engine.is_saturated() {
                         self.list(index);
                     }
                     self.list_if_deferred(index);
@@ -336,7 +391,7 @@ impl CoreState {
                     }
                 }
                 Stop::Admin { command, reply } => {
-                    self.turn_left = self.turn_left.saturating_sub_unsigned(COMMAND_REQUESTS);
+                    self.turn_left = self.turn_left.saturating_sub(COMMAND_REQUESTS);
                     self.begin_command(index, command, &reply, outbound.mesh);
                     connection = self.connections.at(index);
                     if connection.is_stalled() {
@@ -366,16 +421,12 @@ impl CoreState {
         }
     }
 
-    /// Handles an answer of another core.
-    pub(super) fn complete(&mut self, to: ReplyTo, response: &Response<'_>) {
-        let Self { connections, spare_outputs, agenda, waiting, now, .. } = self;
-        let failure = complete(connections, spare_outputs, (agenda, waiting), to, response, *now);
-        self.engine.commands.end(failure);
-    }
-
     /// Closes idle connections: those that send nothing, or read none of their answers.
     pub(super) fn close_idle(&mut self) {
-        let Some(timeout) = self.node.config.idle_timeout else { return };
+        let Some(timeout) = self.node.idle_timeout() else { return };
+        if self.awake_for() <= timeout {
+            return;
+        }
         for index in 0..self.connections.slots() {
             if let Some(connection) = self.connections.get_mut(index)
                 && !connection.is_aborted()
@@ -416,7 +467,7 @@ impl CoreState {
         self.memory.settle(index, &mut charge, Holding::default());
         let core = self.engine.config().core as usize;
         self.node.cores[core].connections.fetch_sub(1, Ordering::Relaxed);
-        self.node.dismiss();
+        self.node.dismiss(connection.listener);
     }
 }
 
@@ -435,24 +486,4 @@ fn assert_item_free(engine: &Engine, session: &Session) {
 /// A spare buffer, if there is one.
 pub(super) fn spare(buffer: &mut Vec<u8>) -> Option<Vec<u8>> {
     (buffer.capacity() > 0).then(|| mem::take(buffer))
-}
-
-/// Handles an answer for one of `connections`, if it is still open. Returns the failure that it is, if
-/// it is one.
-pub(super) fn complete(
-    connections: &mut ConnectionTable,
-    spare_outputs: &mut Vec<Vec<u8>>,
-    (agenda, waiting): (&mut Agenda, &mut Waiting),
-    to: ReplyTo,
-    response: &Response<'_>,
-    now: Instant,
-) -> Failure {
-    let Some(connection) = connections.named(to.token) else { return Failure::default() };
-    connection.out.ensure_buffer(spare_outputs);
-    let completion = Completion::Response(response);
-    let pipeline = &mut connection.session.pipeline;
-    let failure = pipeline.complete(to.sequence, completion, now, &mut connection.out);
-    waiting.list(connection);
-    agenda.mark_dirty(connection);
-    failure
 }

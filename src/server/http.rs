@@ -6,21 +6,28 @@
 use std::fmt::Write;
 
 /// Longest head of a request in bytes; a longer one is answered 431.
-pub const HEAD_BYTES_MAX: usize = 8 << 10;
+pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
+
+/// Media type of text for people.
+pub(super) const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// Status of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HttpStatus {
+pub(super) enum HttpStatus {
     /// 200.
     Ok,
     /// 400: this is not HTTP/1.
     BadRequest,
+    /// 403: not for this client.
+    Forbidden,
     /// 404: no such page.
     NotFound,
-    /// 405: pages are read-only.
-    MethodNotAllowed,
+    /// 405: the page has other methods, which are named.
+    MethodNotAllowed(&'static str),
     /// 408: the head took too long to arrive.
     RequestTimeout,
+    /// 409: refused because of the state of the cluster.
+    Conflict,
     /// 431: the head is longer than [`HEAD_BYTES_MAX`].
     HeadTooLarge,
     /// 503: temporarily unavailable.
@@ -32,9 +39,11 @@ impl HttpStatus {
         match self {
             HttpStatus::Ok => "200 OK",
             HttpStatus::BadRequest => "400 Bad Request",
+            HttpStatus::Forbidden => "403 Forbidden",
             HttpStatus::NotFound => "404 Not Found",
-            HttpStatus::MethodNotAllowed => "405 Method Not Allowed",
+            HttpStatus::MethodNotAllowed(_) => "405 Method Not Allowed",
             HttpStatus::RequestTimeout => "408 Request Timeout",
+            HttpStatus::Conflict => "409 Conflict",
             HttpStatus::HeadTooLarge => "431 Request Header Fields Too Large",
             HttpStatus::Unavailable => "503 Service Unavailable",
         }
@@ -43,33 +52,46 @@ impl HttpStatus {
 
 /// Method of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Method {
+pub(super) enum Method {
     /// A whole page.
     Get,
     /// Only the head of a page.
     Head,
+    /// A command.
+    Post,
     /// Any other, which no page supports.
     Other,
 }
 
 /// A request whose head has arrived.
 #[derive(Debug, PartialEq, Eq)]
-pub struct HttpRequest<'b> {
+pub(super) struct HttpRequest<'b> {
     /// The method.
     pub method: Method,
-    /// The path, without a query.
-    pub path: &'b [u8],
+    /// The path, with a query if there is one.
+    pub target: &'b [u8],
+    /// The field that says who the client is.
+    pub authorization: Option<&'b [u8]>,
+    /// Whether a web page sends it: browsers name its origin.
+    pub has_origin: bool,
     /// Whether the client may send another request on the connection.
     pub keep_alive: bool,
     /// Length of the head in bytes.
     pub head_bytes: usize,
 }
 
+impl<'b> HttpRequest<'b> {
+    /// The path, without a query.
+    pub(super) fn path(&self) -> &'b [u8] {
+        self.target.split(|&byte| byte == b'?').next().unwrap_or(self.target)
+    }
+}
+
 /// Parses the request at the start of `input`; `None` while its head is incomplete.
 ///
 /// # Errors
 /// The status that answers an invalid head. The connection cannot be used any longer.
-pub fn parse(input: &[u8]) -> Result<Option<HttpRequest<'_>>, HttpStatus> {
+pub(super) fn parse(input: &[u8]) -> Result<Option<HttpRequest<'_>>, HttpStatus> {
     let mut at = 0;
     let mut line = || -> Option<&[u8]> {
         let end = at + memchr::memchr(b'\n', &input[at..])?;
@@ -85,26 +107,26 @@ pub fn parse(input: &[u8]) -> Result<Option<HttpRequest<'_>>, HttpStatus> {
         }
     };
     let Some(first) = first else { return incomplete(input) };
-    let (method, path, mut keep_alive) = request_line(first)?;
+    let mut request = request_line(first)?;
     loop {
         match line() {
             None => return incomplete(input),
             Some(b"") => break,
-            Some(field) => header(field, &mut keep_alive)?,
+            Some(field) => header(field, &mut request)?,
         }
     }
     if at > HEAD_BYTES_MAX {
         return Err(HttpStatus::HeadTooLarge);
     }
-    Ok(Some(HttpRequest { method, path, keep_alive, head_bytes: at }))
+    Ok(Some(HttpRequest { head_bytes: at, ..request }))
 }
 
 fn incomplete<'b>(input: &[u8]) -> Result<Option<HttpRequest<'b>>, HttpStatus> {
     if input.len() < HEAD_BYTES_MAX { Ok(None) } else { Err(HttpStatus::HeadTooLarge) }
 }
 
-/// `GET /path?query HTTP/1.1`: method, path, and whether the version keeps connections alive.
-fn request_line(line: &[u8]) -> Result<(Method, &[u8], bool), HttpStatus> {
+/// `GET /path?query HTTP/1.1`: a request without fields.
+fn request_line(line: &[u8]) -> Result<HttpRequest<'_>, HttpStatus> {
     let mut words = line.split(|&byte| byte == b' ');
     let (Some(method), Some(target), Some(version), None) =
         (words.next(), words.next(), words.next(), words.next())
@@ -123,14 +145,15 @@ fn request_line(line: &[u8]) -> Result<(Method, &[u8], bool), HttpStatus> {
     let method = match method {
         b"GET" => Method::Get,
         b"HEAD" => Method::Head,
+        b"POST" => Method::Post,
         _ => Method::Other,
     };
-    let path = target.split(|&byte| byte == b'?').next().unwrap_or(target);
-    Ok((method, path, keep_alive))
+    let (authorization, has_origin, head_bytes) = (None, false, 0);
+    Ok(HttpRequest { method, target, authorization, has_origin, keep_alive, head_bytes })
 }
 
-/// `Name: value`; evaluates the fields that decide whether the connection stays open.
-fn header(field: &[u8], keep_alive: &mut bool) -> Result<(), HttpStatus> {
+/// `Name: value`; evaluates the fields that say who asks and whether the connection stays open.
+fn header<'b>(field: &'b [u8], request: &mut HttpRequest<'b>) -> Result<(), HttpStatus> {
     let colon = memchr::memchr(b':', field).ok_or(HttpStatus::BadRequest)?;
     let (name, value) = (&field[..colon], field[colon + 1..].trim_ascii());
     if name.is_empty() || name.iter().any(|byte| byte.is_ascii_whitespace()) {
@@ -139,21 +162,25 @@ fn header(field: &[u8], keep_alive: &mut bool) -> Result<(), HttpStatus> {
     if name.eq_ignore_ascii_case(b"connection") {
         for option in value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii) {
             if option.eq_ignore_ascii_case(b"close") {
-                *keep_alive = false;
+                request.keep_alive = false;
             }
         }
     }
     let has_body = name.eq_ignore_ascii_case(b"transfer-encoding")
         || name.eq_ignore_ascii_case(b"content-length") && value != b"0";
     if has_body {
-        *keep_alive = false;
+        request.keep_alive = false;
     }
+    if name.eq_ignore_ascii_case(b"authorization") {
+        request.authorization = Some(value);
+    }
+    request.has_origin |= name.eq_ignore_ascii_case(b"origin");
     Ok(())
 }
 
 /// A response.
 #[derive(Debug)]
-pub struct HttpResponse {
+pub(super) struct HttpResponse {
     /// Its status.
     pub status: HttpStatus,
     /// Media type of the body.
@@ -164,12 +191,12 @@ pub struct HttpResponse {
 
 impl HttpResponse {
     /// A response of one line of text.
-    pub fn text(status: HttpStatus, line: &str) -> Self {
-        Self { status, content_type: "text/plain; charset=utf-8", body: format!("{line}\n") }
+    pub(super) fn text(status: HttpStatus, line: &str) -> Self {
+        Self { status, content_type: PLAIN_TEXT, body: format!("{line}\n") }
     }
 
     /// The bytes to send; without the body if only the head was requested.
-    pub fn bytes(&self, head_only: bool, keep_alive: bool) -> Vec<u8> {
+    pub(super) fn bytes(&self, head_only: bool, keep_alive: bool) -> Vec<u8> {
         let Self { status, content_type, body } = self;
         let mut text = String::with_capacity(256 + body.len());
         let connection = if keep_alive { "keep-alive" } else { "close" };
@@ -181,8 +208,8 @@ impl HttpResponse {
             body.len()
         )
         .expect("a string takes everything");
-        if *status == HttpStatus::MethodNotAllowed {
-            text.push_str("Allow: GET, HEAD\r\n");
+        if let HttpStatus::MethodNotAllowed(allowed) = status {
+            write!(text, "Allow: {allowed}\r\n").expect("a string takes everything");
         }
         text.push_str("\r\n");
         if !head_only {
@@ -204,7 +231,7 @@ mod tests {
     fn a_request_ends_with_its_empty_line() {
         let text = "GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\nAccept: */*\r\n\r\nGET /";
         let found = request(text);
-        assert_eq!((found.method, found.path), (Method::Get, &b"/metrics"[..]));
+        assert_eq!((found.method, found.path()), (Method::Get, &b"/metrics"[..]));
         assert!(found.keep_alive);
         assert_eq!(&text[found.head_bytes..], "GET /");
         for end in 0..found.head_bytes {
@@ -215,7 +242,10 @@ mod tests {
     #[test]
     fn bare_newlines_and_leading_empty_lines_are_accepted() {
         let found = request("\r\n\nHEAD / HTTP/1.0\nHost: a\n\n");
-        assert_eq!((found.method, found.path, found.keep_alive), (Method::Head, &b"/"[..], false));
+        assert_eq!(
+            (found.method, found.path(), found.keep_alive),
+            (Method::Head, &b"/"[..], false)
+        );
     }
 
     #[test]
@@ -231,7 +261,16 @@ mod tests {
             let text = format!("GET / HTTP/1.1\r\n{fields}\r\n");
             assert_eq!(request(&text).keep_alive, keep_alive, "{fields}");
         }
-        assert_eq!(request("POST / HTTP/1.1\r\n\r\n").method, Method::Other);
+        assert_eq!(request("PUT / HTTP/1.1\r\n\r\n").method, Method::Other);
+    }
+
+    #[test]
+    fn a_command_tells_who_sends_it() {
+        let found = request("POST /a/b?c HTTP/1.1\r\nauthorization: Some one \r\n\r\n");
+        assert_eq!((found.method, found.target), (Method::Post, &b"/a/b?c"[..]));
+        assert_eq!((found.authorization, found.has_origin), (Some(&b"Some one"[..]), false));
+        let found = request("POST / HTTP/1.1\r\nOrigin: http://a.example\r\n\r\n");
+        assert_eq!((found.authorization, found.has_origin), (None, true));
     }
 
     #[test]
@@ -269,7 +308,7 @@ mod tests {
         let head = String::from_utf8(answer.bytes(true, false)).unwrap();
         assert!(head.ends_with("Connection: close\r\n\r\n") && head.contains("Content-Length: 3"));
         let refusal =
-            HttpResponse::text(HttpStatus::MethodNotAllowed, "only read").bytes(false, true);
+            HttpResponse::text(HttpStatus::MethodNotAllowed("GET, HEAD"), "no").bytes(false, true);
         assert!(String::from_utf8(refusal).unwrap().contains("\r\nAllow: GET, HEAD\r\n"));
     }
 }

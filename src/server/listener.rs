@@ -28,7 +28,7 @@ const TOO_MANY_FOR_REDIS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// A listening socket of one core.
 #[derive(Debug)]
-pub struct Listener {
+pub(super) struct Listener {
     socket: Socket,
     /// The path of a unix socket, removed with it.
     _path: Option<OwnedPath>,
@@ -42,12 +42,12 @@ pub struct Listener {
 
 impl Listener {
     /// The descriptor.
-    pub fn fd(&self) -> RawFd {
+    pub(super) fn fd(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
     /// The address it listens on.
-    pub fn address(&self) -> io::Result<SockAddr> {
+    pub(super) fn address(&self) -> io::Result<SockAddr> {
         self.socket.local_addr()
     }
 }
@@ -56,7 +56,7 @@ impl Listener {
 ///
 /// # Errors
 /// The address that cannot be listened on.
-pub fn open(config: &Config, core: usize) -> Result<Vec<Listener>, (String, io::Error)> {
+pub(super) fn open(config: &Config, core: usize) -> Result<Vec<Listener>, (String, io::Error)> {
     let mut sockets = Vec::new();
     for ListenAddress { address, reach, kind } in config.listen_addresses(core) {
         let socket = tcp(address, config.backlog).map(|socket| (socket, None));
@@ -97,7 +97,7 @@ fn tcp(address: SocketAddr, backlog: u32) -> io::Result<Socket> {
 
 /// Sends the refusal to a connection beyond the limit; dropping the socket closes it. Where a layer is
 /// expected, nothing.
-pub fn refuse(socket: &OwnedFd, kind: ListenerKind) {
+pub(super) fn refuse(socket: &OwnedFd, kind: ListenerKind) {
     if kind.transport != TransportKind::Plain {
         return;
     }

@@ -17,22 +17,21 @@ use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
-use super::core_message::CoreMessage;
-use super::outbound::{asker, reply_to};
+use super::core_message::{CoreMessage, ReplyTo};
+use super::doorbell::Doorbell;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{CoreRequest, Engine, WORK_WEIGHT};
+use ringlane_pubsub::{ChangedKey, ChangedKeys};
+use ringlane_types::channel::Publication;
 use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
-mod doorbell;
 mod interest;
 mod lane;
 mod message_lane;
 
-pub use doorbell::Doorbell;
 use interest::Interest;
-pub use lane::ReplyTo;
 use lane::{HEAD_BYTES, Head, Receiver, Sender, lane};
 pub use message_lane::MessageLane;
 
@@ -183,6 +182,23 @@ impl Mesh {
         self.interests[core as usize].wants(slot)
     }
 
+    /// Whether core `core` has clients that are told of changes of keys; subscribers only if there are `events`
+    /// for them.
+    pub fn wants_changes(&self, core: u32, events: bool) -> bool {
+        self.interests[core as usize].wants_changes(events)
+    }
+
+    /// Whether any core has.
+    #[inline]
+    pub fn want_changes(&self, events: bool) -> bool {
+        self.interests.iter().any(|interest| interest.wants_changes(events))
+    }
+
+    /// Whether some core cannot keep up with telling its subscribers of changes.
+    pub fn is_behind(&self) -> bool {
+        self.interests.iter().any(Interest::is_behind)
+    }
+
     /// Whether connections should be held back until some core has accepted requests.
     #[inline]
     pub fn is_full(&self) -> bool {
@@ -254,15 +270,23 @@ impl Mesh {
                 && !engine.is_saturated()
                 && requests_in.take()
             {
+                // Whoever asks may have begun to be told of changes just before.
+                let events = engine.tells_events;
+                if !engine.shard.is_followed()
+                    && self.interests.iter().any(|interest| interest.wants_changes(events))
+                {
+                    engine.shard.follow_changes(true);
+                }
                 let mut handled_bytes = 0;
                 let requests = requests_in.messages().map(|(Head { to, consistency }, message)| {
-                    CoreRequest { asker: asker(core, to), consistency, message }
+                    CoreRequest { asker: to.asker(core), consistency, message }
                 });
                 let awaits_lock = engine.serve(requests, now, links, |asked, response| {
                     served += 1;
                     handled_bytes += HEAD_BYTES + asked.message.len();
-                    let answer_bytes = response
-                        .map_or(0, |response| stage(answers_out, reply_to(&asked.asker), response));
+                    let answer_bytes = response.map_or(0, |response| {
+                        stage(answers_out, ReplyTo::of(&asked.asker), response)
+                    });
                     *left = left.saturating_sub(asked.message.len() + answer_bytes);
                     *left > 0
                 });
@@ -324,6 +348,50 @@ impl Mesh {
     fn control_lane(&mut self) -> &mut MessageLane {
         let lane = self.lanes.last_mut().expect("one for each executor");
         lane.as_mut().expect("the control executor is no core")
+    }
+
+    /// Sends a message to the subscribers of core `core`, which tells `to` their number.
+    pub fn publish_to(&mut self, core: u32, to: Option<ReplyTo>, publication: Publication) {
+        let staged = self.waiting_messages(core);
+        match staged.back_mut() {
+            Some(CoreMessage::Publications(publications)) => publications.push((to, publication)),
+            _ => staged.push_back(CoreMessage::Publications(vec![(to, publication)])),
+        }
+    }
+
+    /// Has the clients of core `core` be told of a change; with too many, that all keys have changed, unless
+    /// there are subscribers that have to hear of every one.
+    pub fn tell_change(&mut self, core: u32, changed: &ChangedKey<'_>) {
+        let has_listeners = self.interests[core as usize].has_listeners();
+        let staged = self.waiting_messages(core);
+        match staged.back_mut() {
+            Some(CoreMessage::Changes(keys))
+                if !has_listeners || keys.has_room(changed.key.bytes) =>
+            {
+                keys.push(changed);
+            }
+            _ => {
+                let mut keys = ChangedKeys::default();
+                keys.push(changed);
+                staged.push_back(CoreMessage::Changes(keys));
+            }
+        }
+    }
+
+    /// Has the clients of core `core` be told that any key may have changed.
+    pub fn tell_all_changed(&mut self, core: u32) {
+        let mut keys = ChangedKeys::default();
+        keys.push_all();
+        self.waiting_messages(core).push_back(CoreMessage::Changes(keys));
+    }
+
+    /// Tells a connection of core `core` how many subscribers its message has had here.
+    pub fn tell_receivers(&mut self, core: u32, to: ReplyTo, receivers: u32) {
+        let staged = self.waiting_messages(core);
+        match staged.back_mut() {
+            Some(CoreMessage::Receivers(counts)) => counts.push((to, receivers)),
+            _ => staged.push_back(CoreMessage::Receivers(vec![(to, receivers)])),
+        }
     }
 }
 

@@ -10,13 +10,16 @@
 //! moment: one system call for many of them. Where the stream has ended the receive is cancelled, and
 //! the next one finds the end. Refused: a second operation per connection that waits for its end, which
 //! all connections would pay for.
+//!
+//! A connection without a receive, since it has to wait, is looked at as long as that lasts: if its client
+//! has left, it must not keep its slot and its place in a queue.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::connection::{Connection, List};
+use super::connection::{Connection, Life, List, Receive};
 use super::connection_table::ConnectionTable;
 use super::net_ring::Token;
 use ringlane_types::time::Instant;
@@ -26,29 +29,38 @@ const QUIET: Duration = Duration::from_millis(200);
 /// Maximum connections considered at a time, which takes less than a tenth of a millisecond.
 const LOOKS_MAX: usize = 1024;
 
+/// Connections whose stream has ended without being noticed.
+#[derive(Debug, Default)]
+pub(super) struct MissedEnds {
+    /// Their receive is to be cancelled: the next one finds the end.
+    pub(super) cancelled: Vec<Token>,
+    /// Nobody is there any more to read an answer, or to complete a request.
+    pub(super) gone: Vec<Token>,
+}
+
 /// Connections that have received something since they were last looked at.
 #[derive(Debug, Default)]
-pub struct Unchecked(VecDeque<u32>);
+pub(super) struct Unchecked(VecDeque<u32>);
 
 impl Unchecked {
     /// Records that `connection` has received something.
     #[inline]
-    pub fn note(&mut self, connection: &mut Connection) {
+    pub(super) fn note(&mut self, connection: &mut Connection) {
         if connection.lists.enter(List::Unchecked) {
             self.0.push_back(connection.token.index);
         }
     }
 
-    /// Connections whose receive has missed the end of the stream, as far as one look reaches. It is to
-    /// be cancelled.
+    /// Connections whose stream has ended without being noticed, as far as one look reaches.
     pub(super) fn missed_ends(
         &mut self,
         connections: &mut ConnectionTable,
         now: Instant,
-    ) -> Vec<Token> {
+    ) -> MissedEnds {
         let quiet = self.take_quiet(connections, now);
+        let mut missed = MissedEnds::default();
         if quiet.is_empty() {
-            return Vec::new();
+            return missed;
         }
         let open = |&index: &u32| connections.get(index);
         let sockets = quiet.iter().filter_map(open).map(Connection::socket);
@@ -56,17 +68,28 @@ impl Unchecked {
             sockets.map(|socket| PollFd::new(socket, PollFlags::RDHUP)).collect();
         // If it fails they are looked at again when they have received more.
         let _ = poll(&mut polled, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
-        let has_ended: Vec<bool> = polled.iter().map(|it| !it.revents().is_empty()).collect();
-        let ended = quiet.iter().zip(has_ended).filter(|(_, has_ended)| *has_ended);
-        let cancelled = ended.filter_map(|(&index, _)| {
-            let connection = connections.get_mut(index)?;
-            connection.receive.cancel();
-            Some(connection.token)
-        });
-        cancelled.collect()
+        let events: Vec<PollFlags> = polled.iter().map(PollFd::revents).collect();
+        for (&index, events) in quiet.iter().zip(events) {
+            let Some(connection) = connections.get_mut(index) else { continue };
+            if connection.receive.is_armed() {
+                if !events.is_empty() {
+                    connection.receive.cancel();
+                    missed.cancelled.push(connection.token);
+                }
+            } else if events.contains(PollFlags::ERR)
+                || !events.is_empty() && connection.is_cut_off()
+                || !events.is_empty() && connection.lists.contains(List::Blocked)
+                || events.contains(PollFlags::HUP) && connection.has_nothing_to_do()
+            {
+                missed.gone.push(connection.token);
+            } else {
+                self.note(connection);
+            }
+        }
+        missed
     }
 
-    /// Takes some that are quiet; returns those that still receive.
+    /// Takes some that are quiet; returns those that receive, and those that wait.
     fn take_quiet(&mut self, connections: &mut ConnectionTable, now: Instant) -> Vec<u32> {
         let mut quiet = Vec::new();
         for _ in 0..self.0.len().min(LOOKS_MAX) {
@@ -82,7 +105,8 @@ impl Unchecked {
                 continue;
             }
             connection.lists.leave(List::Unchecked);
-            if connection.receive.is_armed() {
+            let waits = connection.receive == Receive::Idle && connection.life == Life::Open;
+            if connection.receive.is_armed() || waits {
                 quiet.push(index);
             }
         }
@@ -99,28 +123,44 @@ mod tests {
     use crate::config::ListenerKind;
     use crate::server::connection_memory::ConnectionMemory;
 
+    /// Connections opened at `start`, with the other ends of their sockets.
+    fn open(count: u32, start: Instant) -> (ConnectionTable, Vec<UnixStream>) {
+        let memory = ConnectionMemory::new(1 << 20, 1 << 10);
+        let mut table = ConnectionTable::default();
+        let open = |_| {
+            let (socket, peer) = UnixStream::pair().expect("a socket");
+            table.open(|token| {
+                Connection::new(
+                    socket.into(),
+                    ListenerKind::PLAIN,
+                    None,
+                    token,
+                    memory.clone(),
+                    start,
+                )
+            });
+            peer
+        };
+        let peers = (0..count).map(open).collect();
+        (table, peers)
+    }
+
     #[test]
     fn a_quiet_connection_whose_peer_has_gone_is_found_once() {
         let start = Instant::from_millis(1_700_000_000_000);
-        let memory = ConnectionMemory::new(1 << 20, 1 << 10);
-        let (mut table, mut peers) = (ConnectionTable::default(), Vec::new());
+        let (mut table, mut peers) = open(4, start);
         let mut unchecked = Unchecked::default();
-        for _ in 0..4 {
-            let (socket, peer) = UnixStream::pair().expect("a socket");
-            let connection = table.open(|token| {
-                Connection::new(socket.into(), ListenerKind::PLAIN, token, memory.clone(), start)
-            });
-            connection.receive.arm();
-            unchecked.note(connection);
-            unchecked.note(connection);
-            peers.push(peer);
+        for index in 0..4 {
+            table.at(index).receive.arm();
+            unchecked.note(table.at(index));
+            unchecked.note(table.at(index));
         }
         assert_eq!(unchecked.0.len(), 4, "each is listed once");
         // Unread bytes before the end hide it from nobody.
         peers[1].write_all(b"get a").expect("a socket");
         peers.truncate(1);
         let mut at = |table: &mut ConnectionTable, now| {
-            let tokens = unchecked.missed_ends(table, now);
+            let tokens = unchecked.missed_ends(table, now).cancelled;
             tokens.iter().map(|token| token.index).collect::<Vec<_>>()
         };
         assert_eq!(at(&mut table, start.after(QUIET / 2)), [0; 0], "they were active just now");
@@ -129,5 +169,26 @@ mod tests {
         assert_eq!(at(&mut table, start.after(QUIET)), [1]);
         assert_eq!(at(&mut table, start.after(2 * QUIET)), [2]);
         assert_eq!(at(&mut table, start.after(9 * QUIET)), [0; 0], "once each");
+    }
+
+    #[test]
+    fn whoever_has_left_while_it_waits_is_found() {
+        let start = Instant::from_millis(1_700_000_000_000);
+        let (mut table, mut peers) = open(3, start);
+        let mut unchecked = Unchecked::default();
+        (0..3).for_each(|index| unchecked.note(table.at(index)));
+        let mut at = |table: &mut ConnectionTable, now| -> Vec<u32> {
+            let missed = unchecked.missed_ends(table, now);
+            assert!(missed.cancelled.is_empty(), "there is no receive");
+            missed.gone.iter().map(|token| token.index).collect()
+        };
+        assert_eq!(at(&mut table, start.after(QUIET)), [0; 0]);
+        peers.remove(1);
+        // Whoever only says that it will send no more still reads.
+        peers[0].shutdown(std::net::Shutdown::Write).expect("a socket");
+        assert_eq!(at(&mut table, start.after(2 * QUIET)), [1]);
+        table.remove(1);
+        peers.clear();
+        assert_eq!(at(&mut table, start.after(3 * QUIET)), [0, 2]);
     }
 }

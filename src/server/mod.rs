@@ -15,73 +15,67 @@ use crate::config::Config;
 use ringlane_cluster::coordinator::Coordinator;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_engine::PrefixCounters;
-use ringlane_engine::{Engine, EngineConfig};
+use ringlane_engine::{AskedKeys, Engine, EngineConfig};
 use ringlane_pubsub::PubSub;
 use ringlane_types::hash::HashSecret;
 
 mod accepting;
 mod admin;
 mod agenda;
-mod channel_queries;
-mod clients;
-pub mod clock;
-pub mod cluster;
-mod commands;
-pub mod connection;
+mod audit;
+mod clock;
+mod cluster;
+mod connection;
 mod connection_memory;
 mod connection_table;
 mod control_executor;
-pub mod control_mesh;
-mod core_figures;
+mod control_mesh;
 pub mod core_message;
 mod core_state;
+pub mod doorbell;
 mod glommio_fd;
 pub mod host;
 mod http;
-pub mod keys;
-#[cfg(test)]
-mod later;
+mod layer;
+mod links;
 mod listener;
-mod listings;
 pub mod log_writer;
-pub mod logins;
 pub mod mesh;
-mod messages;
 mod missed_ends;
 pub mod net_ring;
-pub mod node;
+mod node;
 mod outbound;
 mod owned_path;
 mod pending;
-pub mod pid_file;
-pub mod poll_policy;
-pub mod prefault;
+mod pid_file;
+mod poll_policy;
+mod prefault;
 pub mod preflight;
 mod process;
-mod resp_queries;
+mod reloading;
 mod sampler;
 #[cfg(test)]
 mod scratch;
 pub mod secret_file;
 mod sending;
 pub mod signals;
-mod stalled;
+pub mod tls;
 mod topology;
-pub mod transactions;
 mod transport;
 mod unix_socket;
-mod uploads;
-mod waiting;
-pub mod worker;
+pub mod users_file;
+mod worker;
 
+use doorbell::Doorbell;
 use listener::Listener;
 use log_writer::LogWriter;
-use mesh::{Doorbell, Mesh, MessageLane};
+use mesh::{Mesh, MessageLane};
 use net_ring::{NetRing, NetRingConfig};
 use node::Node;
 use pid_file::PidFileError;
 use prefault::{PrefaultSender, Prefaulter};
 use signals::Signals;
+use tls::Tls;
 use worker::{Worker, WorkerParts};
 
 /// Bytes that each glommio reactor registers with the kernel, three times. Nothing large is read or
@@ -107,6 +101,8 @@ pub enum ServerError {
         /// Why.
         reason: String,
     },
+    /// A file of the TLS settings cannot be used; this sentence says why.
+    Tls(String),
     /// Signals cannot be received.
     Signals(io::Error),
     /// An eventfd cannot be created.
@@ -148,6 +144,7 @@ impl fmt::Display for ServerError {
             ServerError::Core { cpu, reason } => {
                 write!(f, "cannot start a core on CPU {cpu}: {reason}")
             }
+            ServerError::Tls(sentence) => f.write_str(sentence),
             ServerError::Signals(error) => write!(f, "cannot receive signals: {error}"),
             ServerError::Doorbell(error) => write!(f, "cannot create an eventfd: {error}"),
             ServerError::Random(error) => {
@@ -181,6 +178,9 @@ impl std::error::Error for ServerError {}
 pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), ServerError> {
     end_process_on_panic(log.clone());
     process::keep_long_buffers_apart();
+    if config.has_secrets() {
+        process::forbid_core_dumps();
+    }
     let core_count = config.core_count();
     let listeners = (0..core_count)
         .map(|core| listener::open(&config, core))
@@ -238,7 +238,8 @@ fn start_cores(
     let ring_bytes = config.queues.mesh_ring_bytes as usize;
     let (meshes, lanes) = mesh::build(core_count, ring_bytes, doorbells.clone());
     let hash_secret = draw_secret().map_err(ServerError::Random)?;
-    let node = Arc::new(Node::new(config, doorbells));
+    let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
+    let node = Arc::new(Node::new(config, doorbells, tls));
 
     let (prefault_sender, _) = prefault::start().map_err(ServerError::Prefault)?;
     let (started, starts) = mpsc::channel();
@@ -292,6 +293,10 @@ async fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>
         pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
     });
     engine.pubsub = PubSub::new(config.pubsub());
+    engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
+    if config.auth_file.is_some() {
+        engine.check_rights();
+    }
     engine.finishing.hides_cas = !config.permissions.cas;
     engine.finishing.prefixes = config.prefix_delimiter.map(|delimiter| {
         let mut prefixes = PrefixCounters::new(delimiter);
@@ -299,6 +304,7 @@ async fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>
         prefixes
     });
     if let Some(cluster) = &config.cluster {
+        engine.asked_keys = AskedKeys::new(cluster.hot_keys.window, &hash_secret);
         let settings = cluster.coordinator(core, config.core_count(), hash_secret);
         let me = NodeKey::of(&cluster.node_id);
         let coordinator = Coordinator::new(me, node.boot, settings);
@@ -396,6 +402,7 @@ fn announce(node: &Node) {
         .iter()
         .map(|address| std::net::SocketAddr::new(*address, config.port).to_string())
         .chain(config.redis_port.iter().map(|port| format!("port {port} for Redis clients")))
+        .chain(config.tls_port().map(|port| format!("port {port} with TLS")))
         .chain(config.unix_socket.iter().map(|unix| unix.path.display().to_string()))
         .collect();
     let cores = config.core_count();
@@ -406,4 +413,9 @@ fn announce(node: &Node) {
         if cores == 1 { "" } else { "s" },
         config.memory_bytes >> 20
     );
+    match node.tls.as_ref().map(Tls::expiry) {
+        Some(at) if at.has_passed() => log::error!("a TLS certificate expired at {at}: renew it"),
+        Some(at) => log::info!("TLS certificates are valid until {at}"),
+        None => {}
+    }
 }

@@ -6,16 +6,21 @@
 use std::fmt;
 use std::hash::Hash;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use super::audit::AuditLog;
 use super::clock::Clock;
-use super::mesh::Doorbell;
-use crate::config::{Config, LogLevel};
+use super::doorbell::Doorbell;
+use super::tls::Tls;
+use crate::config::{Config, ListenerKind, LogLevel};
 use crate::stats::ClusterView;
+use crate::stats::slot_map::SlotMap;
 use ringlane_cluster::identity::Boot;
+use ringlane_protocol::Protocols;
 use ringlane_protocol::admin_command::MemcachedKnobs;
+use ringlane_types::key_event::KeyspaceEvents;
 use ringlane_types::log_limiter::{LogKind, LogLimiter};
 use ringlane_types::time::Instant;
 use ringlane_types::users::Logins;
@@ -30,19 +35,33 @@ pub struct Node {
     pub boot: Boot,
     /// Wakes each core; the last one, the control executor.
     pub doorbells: Arc<[Doorbell]>,
+    /// The certificates, if any port is encrypted.
+    pub tls: Option<Tls>,
     /// Statistics of each core.
-    pub cores: Box<[CoreFigures]>,
+    pub cores: Box<[CoreLoad]>,
     /// Open connections of all cores.
     pub connections: AtomicU32,
+    /// Those of them that are to the Redis port, if these have a limit.
+    redis_connections: AtomicU32,
     knobs: Mutex<MemcachedKnobs>,
     log_limiter: Mutex<LogLimiter>,
     /// Who may log in; `None` if nobody has to.
     logins: Option<Mutex<Logins>>,
+    /// Wakes the thread that verifies passwords.
+    pub verification_wanted: Condvar,
+    /// Counts changes of users and verified passwords.
+    user_news: AtomicU64,
+    audit: Mutex<AuditLog>,
     /// The members of the cluster, as last published by the control executor.
     members: Mutex<Option<Arc<ClusterView>>>,
+    /// What clients of Redis' cluster mode are told of them.
+    slot_map: Mutex<Option<Arc<SlotMap>>>,
     verbosity: AtomicU32,
+    /// The bits of [`KeyspaceEvents`].
+    keyspace_events: AtomicU16,
     flushed_at_millis: AtomicU64,
     leaving: AtomicBool,
+    draining: AtomicBool,
     hurried: AtomicBool,
     stopping: AtomicBool,
     stopping_since_millis: AtomicU64,
@@ -53,33 +72,42 @@ pub struct Node {
 /// Statistics of one core, on separate cache lines.
 #[derive(Default)]
 #[repr(align(128))]
-pub struct CoreFigures {
+pub struct CoreLoad {
     /// Open connections, including those being handed to this core.
     pub connections: AtomicU32,
 }
 
 impl Node {
     /// The shared state of a node that is about to start.
-    pub fn new(config: Config, doorbells: Arc<[Doorbell]>) -> Self {
-        let cores = (0..config.core_count()).map(|_| CoreFigures::default()).collect();
+    pub fn new(config: Config, doorbells: Arc<[Doorbell]>, tls: Option<Tls>) -> Self {
+        let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let verbosity = AtomicU32::new(config.verbosity.into());
+        let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
         let detail = config.prefix_delimiter.is_some();
         let clock = Clock::start();
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
             logins: users.map(|users| Mutex::new(Logins::new(users))),
+            verification_wanted: Condvar::new(),
+            user_news: AtomicU64::new(0),
+            audit: Mutex::default(),
             config,
             boot: Boot(clock.now().as_millis()),
             clock,
             doorbells,
+            tls,
             cores,
             connections: AtomicU32::new(0),
+            redis_connections: AtomicU32::new(0),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),
+            slot_map: Mutex::new(None),
             verbosity,
+            keyspace_events,
             flushed_at_millis: AtomicU64::new(0),
             leaving: AtomicBool::new(false),
+            draining: AtomicBool::new(false),
             hurried: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             stopping_since_millis: AtomicU64::new(0),
@@ -93,19 +121,39 @@ impl Node {
         self.doorbells.last().expect("one for each executor")
     }
 
-    /// Counts a new connection; false at the limit.
-    pub fn admit(&self) -> bool {
-        let open = self.connections.fetch_add(1, Ordering::Relaxed);
-        if open >= self.config.connections_max {
+    /// Maximum number of connections now.
+    pub fn connections_max(&self) -> u32 {
+        self.knobs().connections_max.unwrap_or(self.config.connections_max)
+    }
+
+    /// After which time idle connections are closed now, if they are.
+    pub fn idle_timeout(&self) -> Option<Duration> {
+        match self.knobs().idle_timeout_seconds {
+            None => self.config.idle_timeout,
+            Some(seconds) => (seconds > 0).then(|| Duration::from_secs(seconds.into())),
+        }
+    }
+
+    /// Counts a new connection to a listener of this kind; false at the limit.
+    pub fn admit(&self, kind: ListenerKind) -> bool {
+        let is_counted = counts(&self.connections, self.connections_max());
+        if is_counted
+            && kind.protocols == Protocols::Redis
+            && let Some(max) = self.config.redis_connections_max
+            && !counts(&self.redis_connections, max)
+        {
             self.connections.fetch_sub(1, Ordering::Relaxed);
             return false;
         }
-        true
+        is_counted
     }
 
-    /// Counts a closed connection.
-    pub fn dismiss(&self) {
+    /// Counts a closed connection to a listener of this kind.
+    pub fn dismiss(&self, kind: ListenerKind) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
+        if kind.protocols == Protocols::Redis && self.config.redis_connections_max.is_some() {
+            self.redis_connections.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// The core with the fewest connections; `here` on a tie.
@@ -147,6 +195,28 @@ impl Node {
         self.logins.as_ref().map(|logins| logins.lock().expect("a panic ends the process"))
     }
 
+    /// Tells all cores that users have changed, or a password has been verified.
+    pub fn announce_user_news(&self) {
+        self.user_news.fetch_add(1, Ordering::SeqCst);
+        self.doorbells.iter().for_each(Doorbell::ring);
+    }
+
+    /// How often that was.
+    #[inline]
+    pub fn user_news(&self) -> u64 {
+        self.user_news.load(Ordering::Acquire)
+    }
+
+    /// The latest refusals of logins and commands.
+    pub(super) fn audit(&self) -> MutexGuard<'_, AuditLog> {
+        self.audit.lock().expect("a panic ends the process")
+    }
+
+    /// When the first of its TLS certificates expires, in Unix seconds.
+    pub fn certificate_expiry(&self) -> Option<u64> {
+        self.tls.as_ref().map(|tls| tls.expiry().unix_seconds())
+    }
+
     /// Values of memcached's knobs.
     pub fn knobs(&self) -> MutexGuard<'_, MemcachedKnobs> {
         self.knobs.lock().expect("a panic ends the process")
@@ -157,8 +227,14 @@ impl Node {
         self.members.lock().expect("a panic ends the process").clone()
     }
 
+    /// What clients of Redis' cluster mode are told; `None` without a cluster, or such clients.
+    pub fn slot_map(&self) -> Option<Arc<SlotMap>> {
+        self.slot_map.lock().expect("a panic ends the process").clone()
+    }
+
     /// Publishes the current members.
-    pub fn set_members(&self, view: ClusterView) {
+    pub fn set_members(&self, view: ClusterView, slot_map: Option<Arc<SlotMap>>) {
+        *self.slot_map.lock().expect("a panic ends the process") = slot_map;
         *self.members.lock().expect("a panic ends the process") = Some(Arc::new(view));
     }
 
@@ -178,6 +254,23 @@ impl Node {
         log::set_max_level(shown);
     }
 
+    /// What subscribers are told of changed keys, as Redis does.
+    #[inline]
+    pub fn keyspace_events(&self) -> KeyspaceEvents {
+        KeyspaceEvents::from_bits(self.keyspace_events.load(Ordering::Relaxed))
+    }
+
+    /// Whether subscribers are told of changed keys at all.
+    #[inline]
+    pub fn tells_events(&self) -> bool {
+        self.keyspace_events().are_told() || self.config.notifications.change_channel.is_some()
+    }
+
+    /// Chooses other events.
+    pub fn set_keyspace_events(&self, events: KeyspaceEvents) {
+        self.keyspace_events.store(events.bits(), Ordering::Relaxed);
+    }
+
     /// When the last flush_all takes effect, zero for never.
     pub fn flushed_at(&self) -> Instant {
         Instant::from_millis(self.flushed_at_millis.load(Ordering::Relaxed))
@@ -188,11 +281,24 @@ impl Node {
         self.flushed_at_millis.store(at.as_millis(), Ordering::Relaxed);
     }
 
+    /// Leaves the cluster as [`Node::leave`] does, but waits for other nodes as long as they need.
+    pub fn drain(&self) {
+        self.draining.store(true, Ordering::SeqCst);
+        self.leaving.store(true, Ordering::SeqCst);
+        self.control_bell().ring();
+    }
+
+    /// Whether the node leaves and nobody has told it to stop since.
+    pub fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::SeqCst)
+    }
+
     /// Stops the node: it first leaves its cluster, if any.
     pub fn leave(&self) {
         if self.config.cluster.is_none() {
             return self.stop();
         }
+        self.draining.store(false, Ordering::SeqCst);
         self.leaving.store(true, Ordering::SeqCst);
         self.control_bell().ring();
     }
@@ -254,6 +360,15 @@ impl Node {
         let since = Duration::from_millis(self.stopping_since_millis.load(Ordering::Relaxed));
         self.clock.uptime().saturating_sub(since)
     }
+}
+
+/// Adds one to `count`; false if it would be more than `max`.
+fn counts(count: &AtomicU32, max: u32) -> bool {
+    let is_free = count.fetch_add(1, Ordering::Relaxed) < max;
+    if !is_free {
+        count.fetch_sub(1, Ordering::Relaxed);
+    }
+    is_free
 }
 
 fn level_filter(level: LogLevel) -> log::LevelFilter {

@@ -1,9 +1,9 @@
 //! The ways out of a core: to other cores over the mesh, to other nodes over links.
 
-use super::cluster::links::LinkTable;
 use super::connection_memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
-use super::core_message::CoreMessage;
-use super::mesh::{Mesh, ReplyTo};
+use super::core_message::{CoreMessage, ReplyTo};
+use super::links::LinkTable;
+use super::mesh::Mesh;
 use super::net_ring::Token;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flow::Class;
@@ -105,7 +105,7 @@ impl Outbox for ConnectionOutbox<'_, '_> {
     }
 
     fn asker(&self, sequence: u32) -> ClientRef {
-        asker(self.core, ReplyTo { token: self.token, sequence })
+        ReplyTo { token: self.token, sequence }.asker(self.core)
     }
 
     #[inline]
@@ -122,22 +122,12 @@ impl Outbox for ConnectionOutbox<'_, '_> {
         bytes <= UNCOUNTED_BYTES || self.memory.admits_upload(self.token.index, self.charge, bytes)
     }
 
+    fn end_value(&mut self) {
+        self.memory.end_upload(self.token.index, self.charge);
+    }
+
     #[inline]
     fn restraint(&self) -> u32 {
         self.memory.restraint()
     }
-}
-
-/// Identifies a request of core `core` to the engine.
-#[inline]
-pub(super) fn asker(core: u32, to: ReplyTo) -> ClientRef {
-    let Token { index, generation } = to.token;
-    ClientRef { core, connection: index, generation, sequence: to.sequence }
-}
-
-/// The connection and request that [`asker`] identifies.
-#[inline]
-pub(super) fn reply_to(asker: &ClientRef) -> ReplyTo {
-    let token = Token { index: asker.connection, generation: asker.generation };
-    ReplyTo { token, sequence: asker.sequence }
 }

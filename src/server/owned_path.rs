@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// A path and the file that this process created there. Removed when dropped, unless the path names
 /// another file by then.
 #[derive(Debug)]
-pub struct OwnedPath {
+pub(super) struct OwnedPath {
     path: PathBuf,
     /// Kept open, so that the file's inode number is not reused for a successor's file.
     file: File,
@@ -19,7 +19,7 @@ pub struct OwnedPath {
 
 impl OwnedPath {
     /// Owns `file`, located at `path`.
-    pub fn new(path: &Path, file: File) -> Self {
+    pub(super) fn new(path: &Path, file: File) -> Self {
         Self { path: path.into(), file }
     }
 
@@ -27,7 +27,7 @@ impl OwnedPath {
     ///
     /// # Errors
     /// If nothing is there, or no descriptor is left.
-    pub fn of_what_stands_at(path: &Path) -> io::Result<Self> {
+    pub(super) fn of_what_stands_at(path: &Path) -> io::Result<Self> {
         let flags = libc::O_PATH | libc::O_NOFOLLOW;
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
         Ok(Self::new(path, file))
@@ -43,7 +43,7 @@ impl Drop for OwnedPath {
 }
 
 /// Whether `path` itself, not the target of a symbolic link there, is `file`.
-pub fn names(path: &Path, file: &File) -> bool {
+pub(super) fn names(path: &Path, file: &File) -> bool {
     let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
     match (fs::symlink_metadata(path), file.metadata()) {
         (Ok(there), Ok(ours)) => identity(there) == identity(ours),

@@ -16,7 +16,7 @@ const LONG_ROOM_BYTES: usize = (8 << 20) + (512 << 10);
 /// An incomplete request, or whole ones that were held back. One word for a connection that never had
 /// any, as most.
 #[derive(Debug, Default)]
-pub struct Pending(Option<Box<Input>>);
+pub(super) struct Pending(Option<Box<Input>>);
 
 #[derive(Debug, Default)]
 struct Input {
@@ -28,25 +28,25 @@ struct Input {
 impl Pending {
     /// The unconsumed bytes.
     #[inline]
-    pub fn bytes(&self) -> &[u8] {
+    pub(super) fn bytes(&self) -> &[u8] {
         self.0.as_ref().map_or(&[], |input| &input.bytes[input.used..])
     }
 
     /// Number of unconsumed bytes.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.bytes().len()
     }
 
     /// Whether everything is consumed.
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Appends received bytes.
     #[inline]
-    pub fn extend(&mut self, bytes: &[u8]) {
+    pub(super) fn extend(&mut self, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.0.get_or_insert_default().extend(bytes);
         }
@@ -57,7 +57,7 @@ impl Pending {
     /// # Panics
     /// If there are fewer.
     #[inline]
-    pub fn consume(&mut self, count: usize) {
+    pub(super) fn consume(&mut self, count: usize) {
         assert!(count <= self.len(), "more was used than there is");
         if let Some(input) = &mut self.0 {
             input.consume(count);

@@ -68,7 +68,7 @@ impl std::error::Error for PidFileError {}
 ///
 /// # Errors
 /// The reason why not.
-pub fn check(path: &Path) -> Result<(), PidFileError> {
+pub(super) fn check(path: &Path) -> Result<(), PidFileError> {
     former(path).map(|_| ())
 }
 
@@ -76,7 +76,7 @@ pub fn check(path: &Path) -> Result<(), PidFileError> {
 ///
 /// # Errors
 /// If something else is there, or the file system returns an error.
-pub fn write(path: &Path) -> Result<OwnedPath, PidFileError> {
+pub(super) fn write(path: &Path) -> Result<OwnedPath, PidFileError> {
     let failed = |error| PidFileError::Io(path.into(), error);
     for _ in 0..ATTEMPTS {
         let former = former(path)?;

@@ -16,7 +16,7 @@ const WAKE_LATENCY: Duration = Duration::from_micros(15);
 
 /// Recent activity of a core.
 #[derive(Default)]
-pub struct PollPolicy {
+pub(super) struct PollPolicy {
     activity: Activity,
     hit_rate: HitRate,
     /// Time spent looking for work without sleeping.
@@ -28,33 +28,33 @@ pub struct PollPolicy {
 
 impl PollPolicy {
     /// Records an arrival for a connection.
-    pub fn note_arrival(&mut self, connection: &mut Connection, now: Instant) {
+    pub(super) fn note_arrival(&mut self, connection: &mut Connection, now: Instant) {
         self.activity.note(connection, now);
     }
 
     /// Whether polling before sleep is likely to pay off.
-    pub fn may_poll(&self) -> bool {
+    pub(super) fn may_poll(&self) -> bool {
         self.activity.is_low() && self.hit_rate.is_high()
     }
 
     /// Records how long the core polled, and whether something arrived.
-    pub fn note_polled(&mut self, time: Duration, met: bool) {
+    pub(super) fn note_polled(&mut self, time: Duration, met: bool) {
         self.polled += time;
         self.hit_rate.note(met);
     }
 
     /// Records how long the core slept, where it would have polled for up to `limit` before.
-    pub fn note_slept(&mut self, time: Duration, limit: Duration) {
+    pub(super) fn note_slept(&mut self, time: Duration, limit: Duration) {
         self.hit_rate.note(time < limit + WAKE_LATENCY);
     }
 
     /// Records the end of a turn that began when the core had been busy for `begun`.
-    pub fn note_turn(&mut self, begun: Duration) {
+    pub(super) fn note_turn(&mut self, begun: Duration) {
         self.longest_turn = self.longest_turn.max(self.busy().saturating_sub(begun));
     }
 
     /// CPU time that the calling thread, the core's, has used for work.
-    pub fn busy(&self) -> Duration {
+    pub(super) fn busy(&self) -> Duration {
         process::thread_cpu_time().saturating_sub(self.polled)
     }
 }

@@ -28,11 +28,11 @@ const PAGE_BYTES: usize = 4096;
 const GROWTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends address ranges to the prefault thread.
-pub type PrefaultSender = Sender<PrefaultRequest>;
+pub(super) type PrefaultSender = Sender<PrefaultRequest>;
 
 /// What the prefault thread is to do.
 #[derive(Debug)]
-pub enum PrefaultRequest {
+pub(super) enum PrefaultRequest {
     /// Prefault a range of addresses.
     Touch {
         /// The range.
@@ -45,7 +45,7 @@ pub enum PrefaultRequest {
 }
 
 /// Starts the prefault thread. It ends when its last sender is dropped.
-pub fn start() -> io::Result<(PrefaultSender, JoinHandle<()>)> {
+pub(super) fn start() -> io::Result<(PrefaultSender, JoinHandle<()>)> {
     let (sender, requests) = mpsc::channel::<PrefaultRequest>();
     let thread = thread::Builder::new().name("populate".into()).spawn(move || {
         use_batch_scheduling();
@@ -66,7 +66,7 @@ pub fn start() -> io::Result<(PrefaultSender, JoinHandle<()>)> {
 }
 
 /// Prefaults the memory of one shard.
-pub struct Prefaulter {
+pub(super) struct Prefaulter {
     prefault_sender: PrefaultSender,
     start: usize,
     end: usize,
@@ -81,7 +81,7 @@ pub struct Prefaulter {
 
 impl Prefaulter {
     /// Prepares for `memory`, none of it used yet; the shard uses it from its beginning.
-    pub fn new(memory: &mut [u8], prefault_sender: PrefaultSender) -> Self {
+    pub(super) fn new(memory: &mut [u8], prefault_sender: PrefaultSender) -> Self {
         let start = memory.as_ptr().addr();
         let ready = start.next_multiple_of(PAGE_BYTES);
         let end = start + memory.len();
@@ -93,7 +93,7 @@ impl Prefaulter {
     ///
     /// # Errors
     /// If that much cannot be locked or is not available.
-    pub fn lock_all(&mut self) -> io::Result<()> {
+    pub(super) fn lock_all(&mut self) -> io::Result<()> {
         let start = std::ptr::without_provenance(self.start);
         // SAFETY: locking memory changes neither contents nor access.
         if unsafe { libc::mlock(start, self.end - self.start) } != 0 {
@@ -107,13 +107,13 @@ impl Prefaulter {
 
     /// Bytes from the beginning of the memory that are ready.
     #[inline]
-    pub fn ready_bytes(&self) -> usize {
+    pub(super) fn ready_bytes(&self) -> usize {
         self.done.load(Ordering::Relaxed).min(self.ready).saturating_sub(self.start)
     }
 
     /// Records that the shard has used this many bytes. Call it often.
     #[inline]
-    pub fn note_used(&mut self, bytes: usize, now: Instant) {
+    pub(super) fn note_used(&mut self, bytes: usize, now: Instant) {
         if bytes > self.used {
             self.grow(bytes, now);
         }
@@ -122,13 +122,13 @@ impl Prefaulter {
     /// Has what the allocator keeps of freed memory given back, by a thread that is bound to no
     /// core: it takes as long as the kernel needs to take the pages. Until then a core waits only
     /// if it wants memory of the allocator.
-    pub fn trim_heap(&self) {
+    pub(super) fn trim_heap(&self) {
         let _ = self.prefault_sender.send(PrefaultRequest::TrimHeap);
     }
 
     /// Records that the shard waits for its next piece to be ready.
     #[cold]
-    pub fn note_waiting(&mut self, now: Instant) {
+    pub(super) fn note_waiting(&mut self, now: Instant) {
         self.grow(self.used, now);
     }
 
@@ -156,7 +156,7 @@ impl Prefaulter {
     ///
     /// # Panics
     /// If `untouched` is not the end of this prefaulter's memory.
-    pub fn trim(&mut self, untouched: &mut [u8], now: Instant) {
+    pub(super) fn trim(&mut self, untouched: &mut [u8], now: Instant) {
         let Range { start, end } = untouched.as_ptr_range();
         let (start, end) = (start.addr(), end.addr());
         assert!(self.start <= start && end == self.end, "the end of another memory");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::stats::ProcessStats;
 
 /// The process's statistics.
-pub fn stats(uptime: Duration) -> ProcessStats {
+pub(super) fn stats(uptime: Duration) -> ProcessStats {
     // SAFETY: all-zero bytes are a valid rusage, and getrusage only writes into it.
     let usage = unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
@@ -25,8 +25,16 @@ pub fn stats(uptime: Duration) -> ProcessStats {
     }
 }
 
+/// Asks the kernel to write no core dump of this process, which would hold its secrets.
+pub(super) fn forbid_core_dumps() {
+    use rustix::process::{Resource, Rlimit, setrlimit};
+    if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
+        log::warn!("cannot forbid core dumps, which would hold secrets: {error}");
+    }
+}
+
 /// CPU time used by the calling thread.
-pub fn thread_cpu_time() -> Duration {
+pub(super) fn thread_cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call only writes into `time`.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
@@ -35,7 +43,7 @@ pub fn thread_cpu_time() -> Duration {
 
 /// Progress of a TCP connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moved {
+pub(super) struct Moved {
     /// Bytes acknowledged by the peer.
     pub acked: u64,
     /// Bytes received.
@@ -44,7 +52,7 @@ pub struct Moved {
 
 /// Progress of a TCP connection: distinguishes a slow one from a stalled one while the kernel works
 /// on a long receive or send. `None` for other sockets.
-pub fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {
+pub(super) fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {
     /// Offsets of `tcpi_bytes_acked` and `tcpi_bytes_received` in the kernel's `struct tcp_info`,
     /// which only grows at its end; the C library's definition stops before them.
     const ACKED: usize = 120;
@@ -66,7 +74,7 @@ pub fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {
 
 /// Asks the kernel to back `memory` with huge pages where possible. Lookups access it randomly, and
 /// each 4 KiB page would need a TLB entry.
-pub fn prefer_huge_pages(memory: &mut [u8]) {
+pub(super) fn prefer_huge_pages(memory: &mut [u8]) {
     const PAGE: usize = 4096;
     let skip = memory.as_ptr().align_offset(PAGE);
     let Some(bytes) = memory.len().checked_sub(skip) else { return };
@@ -82,7 +90,7 @@ pub fn prefer_huge_pages(memory: &mut [u8]) {
 /// Its table doubles when it is full, and if the process has several threads the kernel waits until
 /// none of them can be reading the old one. The core that accepted the 257th connection stood still
 /// for 10 to 50 ms, and so did the one that accepted the 513th.
-pub fn reserve_descriptors(any: impl AsFd, count: u64) {
+pub(super) fn reserve_descriptors(any: impl AsFd, count: u64) {
     let highest = i32::try_from(count.saturating_sub(1)).unwrap_or(i32::MAX);
     // Closed at once: the table does not shrink.
     drop(rustix::io::fcntl_dupfd_cloexec(any, highest));
@@ -100,7 +108,7 @@ const FREE_BYTES_KEPT: i32 = 2 << 20;
 /// Left to itself, it does so until the first one is freed. Later ones lie among the short ones, and
 /// where one was, the next finds no room if something short has come in between: while many clients
 /// with long values came and went, the process held a quarter more than was in use.
-pub fn keep_long_buffers_apart() {
+pub(super) fn keep_long_buffers_apart() {
     // SAFETY: both only set figures of the allocator. If it refuses, it goes on as by default.
     #[cfg(target_env = "gnu")]
     unsafe {

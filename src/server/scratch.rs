@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 /// A directory for one test; removed with its contents when dropped.
 #[derive(Debug)]
-pub struct TestDirectory(PathBuf);
+pub(crate) struct TestDirectory(PathBuf);
 
 impl TestDirectory {
     /// An empty directory, named after its test.
-    pub fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let directory = format!("ringlane-{name}-{}", std::process::id());
         let directory = std::env::temp_dir().join(directory);
         let _ = fs::remove_dir_all(&directory);
@@ -18,12 +18,12 @@ impl TestDirectory {
     }
 
     /// The directory.
-    pub fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         &self.0
     }
 
     /// The path of a file in it.
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 }

@@ -1,33 +1,78 @@
-//! Files with secrets: the cluster's key, and users with their passwords.
+//! Files with secrets: keys, and users with their passwords.
 //!
 //! Anyone who can read one can act as a node or a user, and anyone who can write it decides who can. So it is
 //! refused, as ssh refuses a private key, unless it belongs to the node's user or to root and is
 //! closed to others. A file owned by root may be group-readable: that is how a node without root
 //! privileges gets access.
+//!
+//! Only a regular file will do: a pipe can keep its reader waiting forever.
 
-use std::fs::File;
-use std::io::Read;
-use std::os::unix::fs::MetadataExt;
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::ops::RangeInclusive;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// The contents of a file, at most `bytes_max` and one more.
+use zeroize::Zeroizing;
+
+/// Shortest and longest key in bytes.
+const KEY_BYTES: RangeInclusive<usize> = 16..=65_536;
+
+/// The contents of a file, at most `bytes_max` and one more. They are overwritten when they are dropped.
 ///
 /// # Errors
 /// Why it cannot be used, as the end of a sentence that begins with its name.
-pub fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, String> {
-    let unreadable = |error| format!("cannot be read ({error}): give a readable file");
-    let file = File::open(path).map_err(unreadable)?;
-    // From the open file: the path may name another one by now.
-    let there = file.metadata().map_err(unreadable)?;
+pub fn read(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    let (file, there) = open(path)?;
     let me = rustix::process::geteuid().as_raw();
-    if there.is_file()
-        && let Some(exposed) = exposure(there.mode(), there.uid(), me)
-    {
+    if let Some(exposed) = exposure(there.mode(), there.uid(), me) {
         return Err(exposed.sentence(&path.display().to_string(), me));
     }
-    let mut bytes = Vec::new();
+    contents(file, &there, bytes_max)
+}
+
+/// The key in a file that holds nothing else.
+///
+/// # Errors
+/// As [`read`], or if it is too short or too long.
+pub fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+    let bytes = read(path, *KEY_BYTES.end())?;
+    // A trailing newline comes from the editor and is not part of the secret.
+    let key = bytes.trim_ascii();
+    if !KEY_BYTES.contains(&key.len()) {
+        let fix = "use 16 to 65536 bytes, for example from `openssl rand -hex 32`";
+        return Err(format!("is not a key: {fix}"));
+    }
+    Ok(key.to_vec().into())
+}
+
+/// As [`read`], for the public half of a secret: anybody may read the file.
+pub(super) fn read_public(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    let (file, there) = open(path)?;
+    contents(file, &there, bytes_max)
+}
+
+fn open(path: &Path) -> Result<(File, Metadata), String> {
+    // Opening a pipe would wait for somebody who writes to it.
+    let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
+    let file = file.map_err(unreadable)?;
+    // From the open file: the path may name another one by now.
+    let there = file.metadata().map_err(unreadable)?;
+    if !there.is_file() {
+        return Err("is not a regular file: give one".to_owned());
+    }
+    Ok((file, there))
+}
+
+fn contents(file: File, there: &Metadata, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    // A buffer that grew would leave copies behind.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(bytes_max.min(there.len() as usize) + 1));
     file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
     Ok(bytes)
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("cannot be read ({error}): give a readable file")
 }
 
 /// Who besides the node can access a secret.

@@ -97,7 +97,7 @@ impl Sending {
                 }
             }
             connection.lists.leave(List::Dirty);
-            let mut given_up = connection.is_aborted().then(|| connection.out.take());
+            let given_up = connection.is_aborted().then(|| connection.out.take());
             if !connection.has_output() {
                 // Allocated for this turn and not needed.
                 core.spare_outputs.extend(spare(&mut connection.out.output.buffer));
@@ -112,15 +112,12 @@ impl Sending {
                     continue;
                 }
                 connection.deferrals = 0;
-                let output = if connection.transport.is_plain() {
-                    connection.out.take_to_send()
+                if connection.transport.is_plain() {
+                    let output = connection.out.take_to_send();
+                    self.start(connection, output, core.now, net);
                 } else {
-                    let wire = core.spare_outputs.pop().unwrap_or_default();
-                    let (output, passed) = connection.take_through_layer(wire);
-                    given_up = passed;
-                    output
-                };
-                self.start(connection, output, core.now, net);
+                    self.start_through_layer(core, index, net);
+                }
             }
             if let Some(output) = given_up {
                 core.release_output(output);
@@ -145,6 +142,25 @@ impl Sending {
         mem::swap(&mut dirty, &mut core.agenda.postponed);
         core.agenda.dirty = dirty;
         self.send_long(core, net);
+    }
+
+    /// Sends what a connection's layer makes of its answers. If that is nothing the layer is broken.
+    #[cold]
+    fn start_through_layer(&mut self, core: &mut CoreState, index: u32, net: &mut NetRing) {
+        let connection = core.connections.at(index);
+        let wire = core.spare_outputs.pop().unwrap_or_default();
+        let (output, passed) = connection.take_through_layer(wire);
+        if output.is_empty() {
+            connection.out.sent();
+            connection.abort();
+            let given_up = connection.out.take();
+            core.release_output(given_up);
+        } else {
+            self.start(connection, output, core.now, net);
+        }
+        if let Some(answers) = passed {
+            core.release_output(answers);
+        }
     }
 
     /// Sends `output`, or lists it if it is long.

@@ -3,7 +3,7 @@
 //! | signal | what happens |
 //! | --- | --- |
 //! | SIGTERM, SIGINT, SIGUSR1 | the node leaves its cluster and stops; a second signal skips the wait for other nodes. SIGUSR1 is memcached's graceful stop |
-//! | SIGHUP | the users of `--auth-file` are read again |
+//! | SIGHUP | the users of `--auth-file` and the TLS files are read again |
 //! | SIGUSR2 | only a log line: other settings are not reloaded at runtime |
 //! | SIGPIPE | ignored by Rust's runtime |
 //! | SIGQUIT | the kernel's default: the process ends at once with a core dump, its purpose |
@@ -17,13 +17,14 @@ use signal_hook::iterator;
 use signal_hook::low_level::signal_name;
 
 use super::node::Node;
+use super::reloading::Reloading;
 
 /// What a signal asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SignalAction {
     /// A graceful stop.
     Stop,
-    /// Reading the users again.
+    /// Reading users and certificates again.
     Reload,
     /// Something this node does not support.
     Ignore,
@@ -58,11 +59,12 @@ impl Signals {
     /// If no thread can be started.
     pub fn deliver_to(self, node: Arc<Node>) -> io::Result<SignalThread> {
         let Self(mut signals) = self;
+        let files = Reloading::start(&node)?;
         let handle = signals.handle();
         let thread = std::thread::Builder::new().name("signals".into()).spawn(move || {
             let mut earlier = 0;
             for signal in signals.forever() {
-                act(signal, &mut earlier, &node);
+                act(signal, &mut earlier, &node, &files);
             }
         })?;
         Ok(SignalThread { handle, thread })
@@ -85,7 +87,7 @@ impl SignalThread {
 }
 
 /// Handles `signal`; `earlier` counts previous requests to stop.
-fn act(signal: i32, earlier: &mut u32, node: &Node) {
+fn act(signal: i32, earlier: &mut u32, node: &Node, files: &Reloading) {
     let name = signal_name(signal).unwrap_or("a signal");
     let action = HANDLED.into_iter().find(|&(taken, _)| taken == signal).map(|(_, action)| action);
     match action {
@@ -97,7 +99,7 @@ fn act(signal: i32, earlier: &mut u32, node: &Node) {
             log::warn!("{name} again: shutting down without waiting for other nodes");
             node.hurry();
         }
-        Some(SignalAction::Reload) => node.reload_users(),
+        Some(SignalAction::Reload) => files.request(node),
         Some(SignalAction::Ignore) | None => {
             log::warn!("{name} ignored: settings change only with a restart");
         }

@@ -6,14 +6,13 @@ use crate::stats::{ClusterView, RingNodeView};
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::membership::Health;
 use ringlane_protocol::compact::topology::{self, NodeState, RingFacts, Topology, TopologyNode};
-use ringlane_ring::RingHash;
 
 const _: () =
     assert!(topology::NODES_MAX >= ringlane_ring::NODES_MAX, "all nodes fit into the answer");
 const _: () = assert!(topology::NODE_ID_BYTES_MAX >= ringlane_ring::NODE_ID_BYTES_MAX);
 
 /// Passes the topology as seen by core `core` to `tell`.
-pub fn tell(node: &Node, core: u16, hash_seed: u64, tell: impl FnOnce(&Topology<'_>)) {
+pub(super) fn tell(node: &Node, core: u16, hash_seed: u64, tell: impl FnOnce(&Topology<'_>)) {
     let config = &node.config;
     let core_count = config.core_count() as u16;
     let members = node.members();
@@ -36,7 +35,7 @@ pub fn tell(node: &Node, core: u16, hash_seed: u64, tell: impl FnOnce(&Topology<
 /// A standalone node as the only one.
 fn itself(node: &Node, core_count: u16, hash_seed: u64) -> TopologyNode<'static> {
     let config: &Config = &node.config;
-    let ClientEndpoint { ip, port, shard_ports } = config.client_endpoint();
+    let ClientEndpoint { ip, port, shard_ports, .. } = config.client_endpoint();
     let boot = node.boot.0;
     let state = NodeState::Alive;
     TopologyNode { id: "", state, weight: 1, boot, core_count, hash_seed, ip, port, shard_ports }
@@ -48,12 +47,11 @@ fn clustered<'a>(
     members: Option<&'a ClusterView>,
     alone: Topology<'a>,
 ) -> Topology<'a> {
-    let hash = RingHash::NAMES.iter().find(|(_, hash)| *hash == config.ring_hash);
     Topology {
         ring: Some(RingFacts {
             points_per_weight: config.points_per_weight,
             replicas: config.replication.replicas(),
-            hash: hash.map_or("", |(name, _)| name),
+            hash: config.ring_hash.name(),
         }),
         epoch: members.map_or(0, |view| view.epoch),
         this_node: &config.node_id,
@@ -76,7 +74,8 @@ fn topology_node(ring_node: &RingNodeView) -> TopologyNode<'_> {
         boot: ring_node.boot.0,
         ..TopologyNode::default()
     };
-    let Some((facts, ClientEndpoint { ip, port, shard_ports })) = ring_node.handshake_facts else {
+    let Some((facts, ClientEndpoint { ip, port, shard_ports, .. })) = ring_node.handshake_facts
+    else {
         return unmet;
     };
     let (core_count, hash_seed) = (facts.core_count, facts.hash_seed);

@@ -25,7 +25,7 @@ const LOCK_STEP: Duration = Duration::from_millis(5);
 
 /// What exists at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occupant {
+pub(super) enum Occupant {
     /// Nothing.
     Nobody,
     /// A socket without a listener.
@@ -37,7 +37,7 @@ pub enum Occupant {
 }
 
 /// Checks what exists at `path`.
-pub fn occupant(path: &Path) -> Occupant {
+pub(super) fn occupant(path: &Path) -> Occupant {
     match fs::symlink_metadata(path) {
         Err(_) => return Occupant::Nobody,
         Ok(there) if !there.file_type().is_socket() => return Occupant::NoSocket,
@@ -61,7 +61,7 @@ pub fn occupant(path: &Path) -> Occupant {
 ///
 /// # Errors
 /// If another process listens there, or the file system returns an error.
-pub fn listen(unix_socket: &UnixSocket, backlog: u32) -> io::Result<(Socket, OwnedPath)> {
+pub(super) fn listen(unix_socket: &UnixSocket, backlog: u32) -> io::Result<(Socket, OwnedPath)> {
     let path = &unix_socket.path;
     let _lock = lock_directory_of(path)?;
     match occupant(path) {

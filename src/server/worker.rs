@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use super::accepting::Acceptors;
 use super::cluster::core::CoreCluster;
-use super::cluster::links::LinkTable;
 use super::connection::{Connection, Life, Receive};
 use super::core_message::CoreMessage;
 use super::core_state::CoreState;
+use super::links::LinkTable;
 use super::listener::Listener;
 use super::mesh::Mesh;
 use super::net_ring::{NetEvent, NetRing, Received, Token, WaitLimit};
@@ -46,14 +46,16 @@ const MAINTENANCE_PER_TURN: u32 = 64;
 /// Maximum node command messages, and connections from other cores, handled per turn: some make a
 /// core list all its items.
 const MESSAGES_PER_TURN: u32 = 8;
+/// After this long, one more is handled.
+const MESSAGES_TIME: Duration = Duration::from_micros(500);
 /// Input of a turn beyond which connections that send much are paced, and what is much.
-const TURN_INPUT_BYTES: usize = 512 << 10;
+const TURN_INPUT_BYTES: usize = 256 << 10;
 const PACED_BYTES_MIN: usize = 8 << 10;
 /// Output buffers kept for reuse after a quiet period.
 const OUTPUT_BUFFERS_KEPT_LONG: usize = 16;
 
 /// One core.
-pub struct Worker {
+pub(super) struct Worker {
     net: NetRing,
     mesh: Mesh,
     core: CoreState,
@@ -83,7 +85,7 @@ enum TurnOutcome {
 }
 
 /// The parts of a worker.
-pub struct WorkerParts {
+pub(super) struct WorkerParts {
     /// Its net ring.
     pub net: NetRing,
     /// Its ends of the rings between cores.
@@ -100,7 +102,7 @@ pub struct WorkerParts {
 
 impl Worker {
     /// A worker that has not started.
-    pub fn new(parts: WorkerParts) -> Self {
+    pub(super) fn new(parts: WorkerParts) -> Self {
         let WorkerParts { net, mesh, engine, node, listeners, prefaulter } = parts;
         let doorbell = engine.config().core as usize;
         let cluster = CoreCluster::new(doorbell as u16, &node).map(Box::new);
@@ -122,7 +124,7 @@ impl Worker {
     }
 
     /// Runs until the node shuts down and everything due has been sent.
-    pub async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         self.core.node.doorbells[self.doorbell].set_ring(self.net.fd());
         self.acceptors.start(&mut self.net);
         let mut turns = 0u32;
@@ -165,6 +167,8 @@ impl Worker {
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
         let mut events = mem::take(&mut self.events);
         self.net.reap(&mut events);
+        self.core.follow_changes(&self.mesh);
+        self.core.follow_users(&mut self.mesh);
         let mut worked = !events.is_empty();
         while let Some(message) = self.mesh.next_control_message() {
             worked = true;
@@ -183,6 +187,7 @@ impl Worker {
         let now = core.now;
         let answered = self.mesh.answers(|to, response| core.complete(to, response)) > 0;
         let served = match &mut self.cluster {
+            _ if core.is_held_back() => 0,
             None => self.mesh.serve(&mut core.engine, now, &mut NoPeers),
             Some(cluster) => self.mesh.serve(&mut core.engine, now, &mut cluster.links),
         };
@@ -193,8 +198,10 @@ impl Worker {
         if let Some(cluster) = &mut self.cluster {
             worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
         }
-        more |= self.core.deliver_messages(&mut self.mesh);
         more |= self.core.engine.shard.maintain(now, MAINTENANCE_PER_TURN);
+        self.core.tell_changes(&mut self.mesh);
+        more |= self.core.tell_waiting(&mut self.mesh);
+        more |= self.core.deliver_messages(&mut self.mesh);
         self.prefaulter.note_used(self.core.engine.shard.touched_bytes(), now);
         if self.core.engine.shard.take_memory_request() {
             self.prefaulter.note_waiting(now);
@@ -205,12 +212,16 @@ impl Worker {
         while let Some(ring) = self.mesh.next_sleeper() {
             self.net.wake(ring);
         }
+        if self.core.node.config.auth_file.is_some() {
+            self.core.look_at_strangers();
+            self.core.audit_denials();
+        }
         self.sending.send(&mut self.core, &mut self.net);
         if let Some(cluster) = &mut self.cluster {
             cluster.links.set_forward_room(self.core.engine.forward_room());
             more |= cluster.flush(&mut self.net, &mut self.mesh);
         }
-        more |= self.core.has_ready() || self.sending.has_long();
+        more |= self.core.has_ready() || self.sending.has_long() || self.core.is_held_back();
         if !self.heartbeat_armed {
             self.net.heartbeat(self.heartbeat_millis());
             self.heartbeat_armed = true;
@@ -225,6 +236,14 @@ impl Worker {
     /// How long an idle core may sleep: until the coordinator has work, at most until items are
     /// due. In a cluster not for long, since new deadlines may appear meanwhile.
     fn heartbeat_millis(&self) -> u32 {
+        if let Some(at) = self.core.next_wait_end() {
+            let left = at.since(self.core.now).as_millis() as u32;
+            return (left + 1).min(if self.cluster.is_some() {
+                COORDINATION_MILLIS
+            } else {
+                HEARTBEAT_MILLIS
+            });
+        }
         match self.core.engine.next_deadline() {
             Some(at) => (at.since(self.core.now).as_millis() as u32).clamp(2, COORDINATION_MILLIS),
             None => HEARTBEAT_MILLIS,
@@ -282,11 +301,16 @@ impl Worker {
                 self.heartbeat_armed = false;
                 self.executor_yield_due = true;
                 self.core.close_idle();
+                self.core.find_ended_waits();
                 self.core.close_strangers();
+                self.core.answer_reloads();
                 self.core.close_stalled();
                 let core = &mut self.core;
-                for token in core.unchecked.missed_ends(&mut core.connections, core.now) {
-                    self.net.cancel_receive(token);
+                let missed = core.unchecked.missed_ends(&mut core.connections, core.now);
+                missed.cancelled.into_iter().for_each(|token| self.net.cancel_receive(token));
+                for token in missed.gone {
+                    core.connections.at(token.index).abort();
+                    core.mark_dirty(token.index);
                 }
                 if self.core.memory.has_ebbed(self.core.now) || self.core.engine.pubsub.has_ebbed()
                 {
@@ -298,7 +322,7 @@ impl Worker {
                     self.core.node.log_withheld();
                 }
                 let core = &mut self.core;
-                core.edge_figures.stale_completions = self.net.stale_completions();
+                core.edge_stats.stale_completions = self.net.stale_completions();
                 self.prefaulter.trim(core.engine.shard.untouched_mut(), core.now);
                 if let Some(cluster) = &mut self.cluster {
                     cluster.look_at_links(&mut self.core);
@@ -374,7 +398,7 @@ impl Worker {
     fn accepted(&mut self, listener: u32, socket: OwnedFd) {
         let (reach, kind) = self.acceptors.offer(listener);
         let node = self.core.node.clone();
-        if !node.admit() {
+        if !node.admit(kind) {
             self.core.counters.rejected_connections += 1;
             super::listener::refuse(&socket, kind);
             return;
@@ -394,12 +418,13 @@ impl Worker {
     }
 
     fn open(&mut self, socket: OwnedFd, kind: ListenerKind) {
-        let CoreState { connections, memory, now, .. } = &mut self.core;
-        let connection =
-            connections.open(|token| Connection::new(socket, kind, token, memory.clone(), *now));
+        let CoreState { connections, memory, now, node, .. } = &mut self.core;
+        let tls = node.tls.as_ref();
+        let connection = connections
+            .open(|token| Connection::new(socket, kind, tls, token, memory.clone(), *now));
         connection.arm_first(&mut self.net);
         let token = connection.token;
-        if kind.guarded {
+        if connection.is_stranger() {
             self.core.note_stranger(token);
         }
     }
@@ -407,16 +432,19 @@ impl Worker {
     /// Handles messages of other cores. False if there were none.
     fn take_messages(&mut self) -> bool {
         let mut left = MESSAGES_PER_TURN;
-        let mut worked = false;
+        let mut since = None;
         while left > 0
             && let Some((from, message)) = self.mesh.next_message()
         {
-            worked = true;
+            // Some compare long keys with long patterns.
+            if since.get_or_insert_with(std::time::Instant::now).elapsed() > MESSAGES_TIME {
+                left = 1;
+            }
             // These have a budget of their own.
             left -= u32::from(!matches!(message, CoreMessage::Transaction(_)));
             self.message(from, message);
         }
-        worked
+        since.is_some()
     }
 
     fn message(&mut self, from: u32, message: CoreMessage) {
@@ -430,6 +458,7 @@ impl Worker {
                 self.core.on_reply(from, number, reply, &mut self.mesh)
             }
             CoreMessage::Transaction(transaction) => self.core.take_transaction(transaction),
+            CoreMessage::Wait(message) => self.core.on_wait(message, &mut self.mesh),
             CoreMessage::Command(command) => {
                 let cluster = self.cluster.as_mut().expect("only clusters have commands");
                 cluster.accept(command);
@@ -442,9 +471,7 @@ impl Worker {
     fn resume_stalled(&mut self) {
         let core = &mut self.core;
         core.resume_stalled(&mut outbound(&mut self.mesh, &mut self.cluster));
-        if !core.node_commands.awaiting_reader.is_empty() {
-            core.resume_listings(&mut self.mesh);
-        }
+        core.resume_answers(&mut self.mesh);
         core.agenda.resume_receives(&mut core.connections, TURN_INPUT_BYTES);
     }
 

@@ -9,22 +9,19 @@ use std::sync::Arc;
 
 use log::Level;
 
-use super::links::{LinkSettings, LinkTable};
-use super::{CoreCommand, CoreEvent};
 use crate::config::{ClusterConfig, Config};
-use crate::server::core_message::CoreMessage;
-use crate::server::core_state::{CoreState, complete};
+use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
+use crate::server::core_state::CoreState;
+use crate::server::links::{LinkSettings, LinkTable};
 use crate::server::mesh::Mesh;
 use crate::server::net_ring::{NetEvent, NetRing};
 use crate::server::node::Node;
-use crate::server::outbound::reply_to;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::frame::BODY_BYTES_MAX;
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::peers::BreakerChange;
 use ringlane_engine::cluster::NoPeers;
-use ringlane_protocol::command_stats::Failure;
 use ringlane_types::log_limiter::LogKind;
 
 /// Room in a frame for an item's framing and for small messages beside it.
@@ -40,7 +37,7 @@ enum CoreUpdate {
 }
 
 /// The cluster I/O of a core.
-pub struct CoreCluster {
+pub(crate) struct CoreCluster {
     core: u16,
     node: Arc<Node>,
     /// The links.
@@ -50,7 +47,7 @@ pub struct CoreCluster {
 
 impl CoreCluster {
     /// The cluster I/O of core `core`; `None` on a standalone node.
-    pub fn new(core: u16, node: &Arc<Node>) -> Option<Self> {
+    pub(crate) fn new(core: u16, node: &Arc<Node>) -> Option<Self> {
         let cluster = node.config.cluster.as_ref()?;
         let links = LinkTable::new(LinkSettings {
             queue_bytes_max: cluster.link_queue_bytes_max as usize,
@@ -61,7 +58,7 @@ impl CoreCluster {
     }
 
     /// Takes a command, which is carried out at the beginning of the turn.
-    pub fn accept(&mut self, command: CoreCommand) {
+    pub(crate) fn accept(&mut self, command: CoreCommand) {
         self.commands.push_back(command);
     }
 
@@ -120,21 +117,7 @@ impl CoreCluster {
         if !core.engine.has_answers() {
             return false;
         }
-        let CoreState { engine, connections, spare_outputs, agenda, waiting, .. } = core;
-        let own = engine.config().core;
-        let mut failures = Vec::new();
-        let settled = engine.take_answers(|asker, response| {
-            let to = reply_to(&asker);
-            if asker.core == own {
-                let lists = (&mut *agenda, &mut *waiting);
-                let failure = complete(connections, spare_outputs, lists, to, response, now);
-                failures.extend((failure != Failure::default()).then_some(failure));
-            } else {
-                mesh.answer(asker.core, to, response);
-            }
-        });
-        failures.into_iter().for_each(|failure| engine.commands.end(failure));
-        if let Some(epoch) = settled {
+        if let Some(epoch) = core.distribute_answers(mesh) {
             report(CoreEvent::Settled { core: self.core, epoch }, mesh);
         }
         true
@@ -142,8 +125,8 @@ impl CoreCluster {
 
     /// Records the memory of links, and logs nodes whose breaker changed.
     pub(in crate::server) fn look_at_links(&mut self, core: &mut CoreState) {
-        core.edge_figures.link_bytes = self.links.held_bytes();
-        core.edge_figures.link_counters = self.links.counters();
+        core.edge_stats.link_bytes = self.links.held_bytes();
+        core.edge_stats.link_counters = self.links.counters();
         core.engine.coordinate(core.now, &mut NoPeers, |coordinator, _| {
             while let Some(change) = coordinator.next_breaker_change() {
                 self.log_breaker_change(change);
@@ -152,7 +135,7 @@ impl CoreCluster {
     }
 
     /// Handles an event of the net ring that belongs to a link, see [`LinkTable::own`].
-    pub fn handle(
+    pub(crate) fn handle(
         &mut self,
         event: NetEvent,
         net: &mut NetRing,
@@ -163,7 +146,7 @@ impl CoreCluster {
 
     /// Ends the turn: one send per link with output. True if there is news already: the core must
     /// not sleep.
-    pub fn flush(&mut self, net: &mut NetRing, mesh: &mut Mesh) -> bool {
+    pub(crate) fn flush(&mut self, net: &mut NetRing, mesh: &mut Mesh) -> bool {
         self.links.flush(net);
         let (core, node) = (self.core, &self.node);
         for Peer { node: of, core } in self.links.take_bad() {
@@ -185,7 +168,7 @@ impl CoreCluster {
     }
 
     /// Logs that a circuit breaker has opened or closed.
-    pub fn log_breaker_change(&self, change: BreakerChange) {
+    pub(crate) fn log_breaker_change(&self, change: BreakerChange) {
         let (core, of) = (self.core, change.node);
         let (level, what) = match change.opened {
             true => (Level::Warn, "pauses requests to unresponsive"),
@@ -202,7 +185,7 @@ fn report(event: CoreEvent, mesh: &mut Mesh) {
 }
 
 /// Longest message that this node accepts: the largest item with its framing, and more.
-pub fn frame_bytes_max(config: &Config, cluster: &ClusterConfig) -> u32 {
+pub(crate) fn frame_bytes_max(config: &Config, cluster: &ClusterConfig) -> u32 {
     let bytes = cluster.link_queue_bytes_max + u64::from(config.item_bytes_max) + AROUND_BYTES;
     bytes.min(BODY_BYTES_MAX as u64) as u32
 }

@@ -23,18 +23,16 @@ use socket2::Socket;
 
 use super::core::frame_bytes_max;
 use super::handshake_io::{self, EstablishError, Established};
-use super::leaving;
-use super::links::NewLink;
 use super::members;
-use super::names;
 use super::node_links::NodeLink;
 use super::sockets::ClusterSockets;
-use super::{CoreCommand, CoreEvent};
 use crate::config::ClusterConfig;
 use crate::server::control_mesh::ControlMesh;
-use crate::server::core_message::CoreMessage;
+use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use crate::server::glommio_fd;
+use crate::server::links::NewLink;
 use crate::server::node::Node;
+use crate::stats::{ClusterView, GossipBytes};
 use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
 use ringlane_cluster::governor::{
     Governor, GovernorEffect, GovernorEvent, GovernorSettings, LogLine,
@@ -45,6 +43,10 @@ use ringlane_cluster::identity::{Identity, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
+
+mod leaving;
+pub(crate) mod names;
+mod steering;
 
 /// Longest accepted datagram; gossip stays below it.
 const DATAGRAM_BYTES_MAX: usize = 2048;
@@ -60,7 +62,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const DEADLINE_POLL_MAX: Duration = Duration::from_secs(1);
 
 /// The cluster driver.
-pub struct ClusterDriver {
+pub(crate) struct ClusterDriver {
     pub(super) node: Arc<Node>,
     pub(super) mesh: Rc<ControlMesh>,
     party: RefCell<Arc<Party>>,
@@ -83,6 +85,7 @@ struct State {
     node_links: HashMap<NodeKey, NodeLink>,
     /// What each member announced in its last handshake.
     handshake_facts: HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
+    gossip: GossipBytes,
     leaving: bool,
 }
 
@@ -91,7 +94,7 @@ impl ClusterDriver {
     ///
     /// # Errors
     /// If the process has no descriptors left.
-    pub fn start(
+    pub(crate) fn start(
         node: Arc<Node>,
         mesh: Rc<ControlMesh>,
         config: &ClusterConfig,
@@ -111,7 +114,7 @@ impl ClusterDriver {
             frame_bytes_max: frame_bytes_max(&node.config, config),
             clients: node.config.client_endpoint_at(Some(advertised)),
             terms: config.terms(),
-            key: config.key.clone(),
+            key: config.key.clone().map(Into::into),
             listed: config.listed(),
         });
         let settings = GovernorSettings {
@@ -119,6 +122,7 @@ impl ClusterDriver {
             join_names: config.join_names(),
             ring: config.ring(),
             replication: config.replication,
+            replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
             weight: config.weight,
             core_count: node.config.core_count(),
         };
@@ -135,6 +139,7 @@ impl ClusterDriver {
                 dialler: Dialler::new(key, core_count, crate::server::random_seed()),
                 node_links: HashMap::new(),
                 handshake_facts: HashMap::new(),
+                gossip: GossipBytes::default(),
                 leaving: false,
             }),
             deadline_moved_sender,
@@ -156,7 +161,7 @@ impl ClusterDriver {
 
     /// Handles a ring of the control executor's bell: cores may have reported, or the node is
     /// stopping.
-    pub fn on_wake(self: &Rc<Self>) {
+    pub(crate) fn on_wake(self: &Rc<Self>) {
         let now = self.node.clock.now();
         while let Some(event) = self.mesh.next_event() {
             match event {
@@ -192,7 +197,7 @@ impl ClusterDriver {
 
     /// Whether `party` is still current: this node has the same boot.
     fn is_current(&self, party: &Arc<Party>) -> bool {
-        Arc::ptr_eq(party, &self.party.borrow())
+        party.boot == self.party.borrow().boot
     }
 
     fn party(&self) -> Arc<Party> {
@@ -221,6 +226,7 @@ impl ClusterDriver {
     fn perform(self: &Rc<Self>, effect: GovernorEffect, now: Instant) {
         match effect {
             GovernorEffect::Datagram { to, bytes } => {
+                self.state.borrow_mut().gossip.sent += bytes.len() as u64;
                 let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
                 if let Err(error) = self.gossip.send_to_with_flags(&bytes, &to.into(), flags) {
                     self.node.log(
@@ -258,6 +264,7 @@ impl ClusterDriver {
                     self.state.borrow_mut().node_links.clear();
                 }
                 self.send_to_cores(|| CoreCommand::Notice(notice.clone()));
+                self.mesh.notify();
             }
             GovernorEffect::HandedOver => {
                 self.handed_over.set(true);
@@ -293,6 +300,7 @@ impl ClusterDriver {
             match socket.recv_from(&mut buffer).await {
                 Ok((bytes, from)) => {
                     let bytes = &buffer[..bytes];
+                    self.state.borrow_mut().gossip.received += bytes.len() as u64;
                     self.event(GovernorEvent::Datagram { from, bytes });
                     // Receiving does not yield while datagrams are available.
                     glommio::yield_if_needed().await;
@@ -371,8 +379,10 @@ impl ClusterDriver {
     /// Publishes the members to the cores.
     fn tell_members(&self) {
         let mut state = self.state.borrow_mut();
-        let State { governor, handshake_facts, .. } = &mut *state;
-        self.node.set_members(members::view(governor, &self.party.borrow(), handshake_facts));
+        let State { governor, handshake_facts, gossip, .. } = &mut *state;
+        let view = members::view(governor, &self.party.borrow(), handshake_facts);
+        let slot_map = members::slot_map(&self.node, governor, &view);
+        self.node.set_members(ClusterView { gossip: *gossip, ..view }, slot_map);
     }
 
     /// Ticks the governor and dials when their deadlines are due.

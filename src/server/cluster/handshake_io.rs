@@ -15,19 +15,19 @@ use super::sockets;
 use crate::server::glommio_fd;
 use ringlane_cluster::dialler::{Dial, LinkId};
 use ringlane_cluster::handshake::{
-    Caller, HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, HandshakeStep, LinkSession,
-    Nonce, Party,
+    Caller, Ephemeral, HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, HandshakeStep,
+    LinkSession, Party,
 };
 
 #[cfg(test)]
 mod tests;
 
 /// Longest time for connecting and the handshake.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why no link was established.
 #[derive(Debug)]
-pub enum EstablishError {
+pub(crate) enum EstablishError {
     /// The connection could not be established, or broke.
     Connection(io::Error),
     /// It took longer than [`HANDSHAKE_TIMEOUT`].
@@ -62,27 +62,27 @@ impl From<io::Error> for EstablishError {
 
 impl EstablishError {
     /// Whether the host is reachable and refuses the connection.
-    pub fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, EstablishError::Connection(error)
             if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }
 
 /// A connection whose two sides have authenticated each other.
-pub type Established = (OwnedFd, Box<LinkSession>);
+pub(crate) type Established = (OwnedFd, Box<LinkSession>);
 
 /// Establishes the connection `dial`, and presents `pass` there.
 ///
 /// # Errors
 /// If the other side cannot be reached, is slow, or one side refuses the other.
-pub async fn dial(
+pub(crate) async fn dial(
     party: Arc<Party>,
     dial: &Dial,
     pass: u64,
 ) -> Result<Established, EstablishError> {
     let mut opening = Vec::new();
     let LinkId { core, peer } = dial.link;
-    let handshake = Handshake::dial(party, core, peer, pass, nonce()?, &mut opening);
+    let handshake = Handshake::dial(party, core, peer, pass, ephemeral()?, &mut opening);
     with_timeout(async {
         let connected = TcpStream::connect_timeout(dial.address, HANDSHAKE_TIMEOUT).await;
         let mut stream = connected.map_err(io::Error::from)?;
@@ -92,7 +92,7 @@ pub async fn dial(
 }
 
 /// Whether the host at `address` refuses connections there. No answer counts as no.
-pub async fn is_connection_refused(address: SocketAddr) -> bool {
+pub(crate) async fn is_connection_refused(address: SocketAddr) -> bool {
     let connected = TcpStream::connect_timeout(address, HANDSHAKE_TIMEOUT).await;
     connected.is_err_and(|error| EstablishError::Connection(error.into()).is_refusal())
 }
@@ -102,12 +102,12 @@ pub async fn is_connection_refused(address: SocketAddr) -> bool {
 ///
 /// # Errors
 /// If the other side is slow or gone, or one side refuses the other.
-pub async fn answer(
+pub(crate) async fn answer(
     party: Arc<Party>,
     mut stream: TcpStream,
     admits: impl Fn(Caller) -> bool,
 ) -> Result<Established, EstablishError> {
-    let handshake = Handshake::accept(party, nonce()?);
+    let handshake = Handshake::accept(party, ephemeral()?);
     with_timeout(exchange(&mut stream, handshake, Vec::new(), admits)).await
 }
 
@@ -160,10 +160,10 @@ async fn exchange(
 }
 
 /// Unpredictable bytes.
-fn nonce() -> io::Result<Nonce> {
-    let mut nonce = Nonce::default();
-    let got = rustix::rand::getrandom(&mut nonce[..], rustix::rand::GetRandomFlags::empty())?;
+fn ephemeral() -> io::Result<Ephemeral> {
+    let mut ephemeral = Ephemeral::default();
+    let got = rustix::rand::getrandom(&mut ephemeral[..], rustix::rand::GetRandomFlags::empty())?;
     // The kernel gives this many bytes at once, or none.
-    assert_eq!(got, nonce.len());
-    Ok(nonce)
+    assert_eq!(got, ephemeral.len());
+    Ok(ephemeral)
 }

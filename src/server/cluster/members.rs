@@ -4,7 +4,11 @@
 //! handshakes rather than in gossip, whose datagrams are short and repeat everything to all nodes.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
+use crate::server::node::Node;
+use crate::stats::health::alive_and_needed;
+use crate::stats::slot_map::SlotMap;
 use crate::stats::{ClusterView, RingNodeView};
 use ringlane_cluster::governor::{Governor, MemberStatus};
 use ringlane_cluster::handshake::Party;
@@ -16,7 +20,7 @@ use ringlane_ring::NODES_MAX;
 
 /// The members as seen by the governor of node `me`. A node may shake hands before gossip reports
 /// it, so the `handshake_facts` are retained; beyond the size of a ring only those of members are.
-pub fn view(
+pub(super) fn view(
     governor: &Governor,
     me: &Party,
     handshake_facts: &mut HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
@@ -28,7 +32,7 @@ pub fn view(
     let Some(view) = governor.view() else {
         let shares = vec![0.0; members.len()];
         let awaits = governor.awaits();
-        return ClusterView { epoch: 0, shares, members, ring_nodes: Vec::new(), awaits };
+        return ClusterView { shares, members, awaits, ..ClusterView::default() };
     };
     let shares = view.ring().shares();
     let share = |key, boot| {
@@ -49,7 +53,21 @@ pub fn view(
             .collect(),
         members,
         awaits: None,
+        departure: governor.departure(),
+        ..ClusterView::default()
     }
+}
+
+/// What clients of Redis' cluster mode are told of `view`, if `node` takes any and there is a cluster.
+pub(super) fn slot_map(
+    node: &Node,
+    governor: &Governor,
+    view: &ClusterView,
+) -> Option<Arc<SlotMap>> {
+    let config = node.config.cluster.as_ref().filter(|_| node.config.redis_cluster)?;
+    let (alive, needed) = alive_and_needed(view, config.replication);
+    let (ring, former) = (governor.view()?, node.slot_map());
+    Some(SlotMap::of_cluster(view, ring.ring(), &config.node_id, alive >= needed, former))
 }
 
 fn ring_node_view(

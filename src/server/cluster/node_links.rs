@@ -24,7 +24,7 @@ const FRAMES_MAX: usize = 1024;
 const READ_BYTES: usize = 16 << 10;
 
 /// A link to another node's governor. It closes when dropped.
-pub struct NodeLink {
+pub(super) struct NodeLink {
     /// The boot of the node it reaches.
     pub boot: Boot,
     frames: LocalSender<Vec<u8>>,
@@ -41,7 +41,7 @@ impl NodeLink {
     ///
     /// # Errors
     /// If the process has no descriptors left.
-    pub fn start(
+    pub(super) fn start(
         socket: OwnedFd,
         session: LinkSession,
         waiting_bytes_max: usize,
@@ -83,7 +83,7 @@ impl NodeLink {
     }
 
     /// Sends a frame with this body if there is room. True if it was queued.
-    pub fn send(&mut self, body: &[u8]) -> bool {
+    pub(super) fn send(&mut self, body: &[u8]) -> bool {
         let waiting = self.waiting_bytes.get();
         if waiting >= self.waiting_bytes_max
             || body.len() > self.body_bytes_max
@@ -114,7 +114,7 @@ async fn read(
     let mut input = Vec::new();
     let mut used = 0;
     loop {
-        match opener.open(&input[used..]) {
+        match opener.open(&input[used..], &mut Vec::new()) {
             Ok(Opened::Frame { consumed, body }) => {
                 deliver(body);
                 used += consumed;

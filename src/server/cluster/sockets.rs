@@ -18,7 +18,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Sockets for other nodes.
 #[derive(Debug)]
-pub struct ClusterSockets {
+pub(crate) struct ClusterSockets {
     /// TCP, listening.
     pub listener: Socket,
     /// UDP.
@@ -29,7 +29,7 @@ pub struct ClusterSockets {
 ///
 /// # Errors
 /// The address that cannot be listened on.
-pub fn open(config: &Config) -> Result<Option<ClusterSockets>, (String, io::Error)> {
+pub(crate) fn open(config: &Config) -> Result<Option<ClusterSockets>, (String, io::Error)> {
     let Some(cluster) = &config.cluster else { return Ok(None) };
     let address = cluster.listen;
     let open = || {
@@ -57,7 +57,7 @@ fn socket(address: SocketAddr, transport: Type) -> io::Result<Socket> {
 ///
 /// # Errors
 /// If the kernel refuses an option.
-pub fn prepare(socket: &OwnedFd) -> io::Result<()> {
+pub(crate) fn prepare(socket: &OwnedFd) -> io::Result<()> {
     let socket = SockRef::from(socket);
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new()

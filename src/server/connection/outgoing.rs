@@ -13,7 +13,7 @@ use ringlane_types::request::{ItemRef, Value};
 
 /// The output of one connection.
 #[derive(Debug)]
-pub struct Outgoing {
+pub(crate) struct Outgoing {
     /// The bytes, in order.
     pub output: net_ring::SendBuffer,
     /// A send is in flight.
@@ -35,7 +35,7 @@ const PINNED_UNIT: usize = 4 << 10;
 
 impl Outgoing {
     /// An encoder output with the limit given by connection memory.
-    pub fn new(memory: Rc<ConnectionMemory>) -> Self {
+    pub(crate) fn new(memory: Rc<ConnectionMemory>) -> Self {
         Self {
             output: net_ring::SendBuffer::default(),
             is_sending: false,
@@ -48,7 +48,7 @@ impl Outgoing {
 
     /// Ensures that it has a buffer, taken from `spare` if possible.
     #[inline]
-    pub fn ensure_buffer(&mut self, spare: &mut Vec<Vec<u8>>) {
+    pub(crate) fn ensure_buffer(&mut self, spare: &mut Vec<Vec<u8>>) {
         if self.output.buffer.capacity() == 0
             && let Some(room) = spare.pop()
         {
@@ -57,28 +57,28 @@ impl Outgoing {
     }
 
     /// Bytes to be sent, excluding those being sent.
-    pub fn bytes_to_send(&self) -> usize {
+    pub(crate) fn bytes_to_send(&self) -> usize {
         self.output.len()
     }
 
     /// Whether a send is in flight.
     #[inline]
-    pub fn is_sending(&self) -> bool {
+    pub(crate) fn is_sending(&self) -> bool {
         self.is_sending
     }
 
     /// Records that a part of the output taken for sending is done.
-    pub fn sent_part(&mut self) {
+    pub(crate) fn sent_part(&mut self) {
         self.sends = self.sends.wrapping_add(1);
     }
 
     /// Number of completed sends, with those of a part of the output; wraps.
-    pub fn sends(&self) -> u8 {
+    pub(crate) fn sends(&self) -> u8 {
         self.sends
     }
 
     /// Takes everything, to be sent. Only one send is in flight at a time: see [`Outgoing::sent`].
-    pub fn take_to_send(&mut self) -> net_ring::SendBuffer {
+    pub(crate) fn take_to_send(&mut self) -> net_ring::SendBuffer {
         assert!(!mem::replace(&mut self.is_sending, true), "one send at a time");
         self.sending_bytes = self.output.buffer.len() as u32;
         let units = self.output.pinned.bytes().div_ceil(PINNED_UNIT);
@@ -87,7 +87,7 @@ impl Outgoing {
     }
 
     /// Records that the output taken for sending is done.
-    pub fn sent(&mut self) {
+    pub(crate) fn sent(&mut self) {
         assert!(mem::take(&mut self.is_sending), "a send ends once");
         self.sends = self.sends.wrapping_add(1);
         self.sending_bytes = 0;
@@ -95,12 +95,12 @@ impl Outgoing {
     }
 
     /// Bytes it holds, including those being sent, excluding pinned values.
-    pub fn bytes_held(&self) -> usize {
+    pub(crate) fn bytes_held(&self) -> usize {
         self.output.buffer.len() + self.sending_bytes as usize
     }
 
     /// Takes everything.
-    pub fn take(&mut self) -> net_ring::SendBuffer {
+    pub(crate) fn take(&mut self) -> net_ring::SendBuffer {
         mem::take(&mut self.output)
     }
 }

@@ -27,24 +27,24 @@ const FILLED_BYTES: RangeInclusive<usize> = 32 << 10..=128 << 10;
 impl Connection {
     /// Has it send one receive buffer at a time for a while. Otherwise the kernel receives half a
     /// megabyte of each connection in one go, and the others wait while it and the core copy that.
-    pub fn pace(&mut self) {
+    pub(crate) fn pace(&mut self) {
         self.paced = PACED_RECEIVES;
     }
 
     /// Whether it is.
     #[inline]
-    pub fn is_paced(&self) -> bool {
+    pub(crate) fn is_paced(&self) -> bool {
         self.paced > 0
     }
 
     /// Bytes that its next receive may bring at once.
-    pub fn next_receive_bytes(&self) -> usize {
+    pub(crate) fn next_receive_bytes(&self) -> usize {
         if self.may_fill(FILLED_BYTES) { *FILLED_BYTES.end() } else { RECEIVE_BUFFER_BYTES }
     }
 
     /// Starts the first receive, of one buffer: what the client sends may be long, and others may be about
     /// to send the same.
-    pub fn arm_first(&mut self, net: &mut NetRing) {
+    pub(crate) fn arm_first(&mut self, net: &mut NetRing) {
         self.paced = 1;
         self.receive.arm_once();
         net.receive_once(self.fd(), self.token, PACED_BYTES);
@@ -52,13 +52,15 @@ impl Connection {
 
     /// Starts the next receive: the rest of a long value into its item, or anything
     /// into provided buffers, or none while too much input waits.
-    pub fn arm(&mut self, net: &mut NetRing, engine: &mut Engine, pending_bytes_max: usize) {
+    pub(crate) fn arm(&mut self, net: &mut NetRing, engine: &mut Engine, pending_bytes_max: usize) {
         let must_wait = self.receive == Receive::IntoItem || self.lists.contains(List::Paced);
         if must_wait || self.life != Life::Open {
             return;
         }
+        let is_new_stranger = self.is_new_stranger();
         // One with a place in a queue has sent enough to go on with.
-        let stalled = self.is_stalled() && self.pending.len() > pending_bytes_max
+        let stalled = self.is_stalled()
+            && (self.pending.len() > pending_bytes_max || is_new_stranger)
             || self.lists.has_place_in_queue()
             || self.lists.contains(List::AwaitingStep);
         let fills = self.may_fill(FILLED_BYTES);
@@ -82,10 +84,12 @@ impl Connection {
         } else if !stalled {
             if self.bulk > 0 {
                 self.bulk -= 1;
+                // What comes behind long values may be long, too, and much of it has arrived.
+                self.paced = self.paced.max(2);
                 self.receive.arm_once();
                 net.receive_once(self.fd(), self.token, BULK_HEAD_BYTES);
-            } else if self.paced > 0 {
-                self.paced -= 1;
+            } else if self.paced > 0 || is_new_stranger {
+                self.paced = self.paced.saturating_sub(1);
                 self.receive.arm_once();
                 net.receive_once(self.fd(), self.token, PACED_BYTES);
             } else {

@@ -5,7 +5,7 @@
 
 /// The receive operation that the kernel has for a connection: one at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Receive {
+pub(crate) enum Receive {
     /// None.
     #[default]
     Idle,
@@ -21,31 +21,31 @@ pub enum Receive {
 
 impl Receive {
     /// A receive into provided buffers starts.
-    pub fn arm(&mut self) {
+    pub(crate) fn arm(&mut self) {
         assert_eq!(*self, Receive::Idle, "one receive at a time");
         *self = Receive::Armed;
     }
 
     /// A receive into a single provided buffer starts.
-    pub fn arm_once(&mut self) {
+    pub(crate) fn arm_once(&mut self) {
         assert_eq!(*self, Receive::Idle, "one receive at a time");
         *self = Receive::ArmedOnce;
     }
 
     /// A receive into an item starts.
-    pub fn arm_into_item(&mut self) {
+    pub(crate) fn arm_into_item(&mut self) {
         assert_eq!(*self, Receive::Idle, "one receive at a time");
         *self = Receive::IntoItem;
     }
 
     /// The armed receive is to be cancelled.
-    pub fn cancel(&mut self) {
+    pub(crate) fn cancel(&mut self) {
         assert!(self.is_armed(), "cancelled once");
         *self = Receive::Cancelling;
     }
 
     /// A receive into provided buffers is done. False if there was none.
-    pub fn end(&mut self) -> bool {
+    pub(crate) fn end(&mut self) -> bool {
         let is_known = self.uses_buffers();
         if is_known {
             *self = Receive::Idle;
@@ -54,7 +54,7 @@ impl Receive {
     }
 
     /// A receive into an item is done. False if there was none.
-    pub fn end_into_item(&mut self) -> bool {
+    pub(crate) fn end_into_item(&mut self) -> bool {
         let is_known = *self == Receive::IntoItem;
         if is_known {
             *self = Receive::Idle;
@@ -64,20 +64,20 @@ impl Receive {
 
     /// Whether provided buffers may still arrive.
     #[inline]
-    pub fn uses_buffers(self) -> bool {
+    pub(crate) fn uses_buffers(self) -> bool {
         self.is_armed() || self == Receive::Cancelling
     }
 
     /// The same, and no cancellation is in flight.
     #[inline]
-    pub fn is_armed(self) -> bool {
+    pub(crate) fn is_armed(self) -> bool {
         matches!(self, Receive::Armed | Receive::ArmedOnce)
     }
 }
 
 /// What happens to bytes that arrive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Input {
+pub(crate) enum Input {
     /// They are processed at once.
     #[default]
     Flowing,
@@ -89,27 +89,27 @@ pub enum Input {
 
 impl Input {
     /// Further input has to wait.
-    pub fn hold_back(&mut self) {
+    pub(crate) fn hold_back(&mut self) {
         assert_ne!(*self, Input::AwaitingNode, "nothing is processed meanwhile");
         *self = Input::HeldBack;
     }
 
     /// What waits may be processed again, if it was held back.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if *self == Input::HeldBack {
             *self = Input::Flowing;
         }
     }
 
     /// A node command is in progress.
-    pub fn await_node(&mut self) {
+    pub(crate) fn await_node(&mut self) {
         assert_eq!(*self, Input::Flowing, "commands are taken from flowing input");
         *self = Input::AwaitingNode;
     }
 
     /// The node command is answered, if there was one: its later input waits for its turn. True if
     /// there was one.
-    pub fn end_command(&mut self) -> bool {
+    pub(crate) fn end_command(&mut self) -> bool {
         let was_awaiting = *self == Input::AwaitingNode;
         if was_awaiting {
             *self = Input::HeldBack;
@@ -120,7 +120,7 @@ impl Input {
 
 /// How far the end of a connection has come. It only ever advances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Life {
+pub(crate) enum Life {
     /// The client may send.
     #[default]
     Open,
@@ -135,7 +135,7 @@ pub enum Life {
 impl Life {
     /// Advances to `stage`, unless it has come further.
     #[inline]
-    pub fn advance(&mut self, stage: Life) {
+    pub(crate) fn advance(&mut self, stage: Life) {
         *self = stage.max(*self);
     }
 }
@@ -143,7 +143,7 @@ impl Life {
 /// A list of connections of a core. A connection is on each at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
-pub enum List {
+pub(crate) enum List {
     /// To be looked at at the end of the turn: to send, receive or close.
     Dirty = 1,
     /// May be able to continue.
@@ -162,29 +162,33 @@ pub enum List {
     Paced = 128,
     /// Its upload waits for connection memory.
     AwaitingUploadRoom = 256,
+    /// Has logged out, and may stay no longer than others who have yet to log in.
+    LoggedOut = 512,
+    /// Waits for an element, perhaps forever.
+    Blocked = 1024,
 }
 
 /// The lists on which a connection is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lists(u16);
+pub(crate) struct Lists(u16);
 
 impl Lists {
     /// Whether it is on `list`.
     #[inline]
-    pub fn contains(self, list: List) -> bool {
+    pub(crate) fn contains(self, list: List) -> bool {
         self.0 & list as u16 != 0
     }
 
     /// Whether its input goes on when it is its turn on one of these lists, and not before.
     #[inline]
-    pub fn has_place_in_queue(self) -> bool {
+    pub(crate) fn has_place_in_queue(self) -> bool {
         self.contains(List::AwaitingItem) || self.contains(List::AwaitingUploadRoom)
     }
 
     /// Enters it. False if it was there already: then its entry stays as it is.
     #[inline]
     #[must_use]
-    pub fn enter(&mut self, list: List) -> bool {
+    pub(crate) fn enter(&mut self, list: List) -> bool {
         let is_new = !self.contains(list);
         self.0 |= list as u16;
         is_new
@@ -192,7 +196,7 @@ impl Lists {
 
     /// Leaves it. Entries can outlive the connection that made them, so it need not be there.
     #[inline]
-    pub fn leave(&mut self, list: List) {
+    pub(crate) fn leave(&mut self, list: List) {
         self.0 &= !(list as u16);
     }
 }

@@ -5,11 +5,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ringlane_pubsub::{INTEREST_SLOTS, PATTERNS_SLOT};
+use ringlane_pubsub::{BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
 
 /// The slots that one core wants.
 #[derive(Debug)]
-pub struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);
+pub(super) struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);
 
 impl Default for Interest {
     fn default() -> Self {
@@ -19,7 +19,7 @@ impl Default for Interest {
 
 impl Interest {
     /// Notes whether the core wants the messages of `slot`. Only that core does so.
-    pub fn set(&self, slot: usize, is_wanted: bool) {
+    pub(super) fn set(&self, slot: usize, is_wanted: bool) {
         let (word, bit) = (&self.0[slot / 64], 1 << (slot % 64));
         if is_wanted {
             word.fetch_or(bit, Ordering::Release);
@@ -30,9 +30,32 @@ impl Interest {
 
     /// Whether it may have subscribers to a channel of `slot`, or to a pattern.
     #[inline]
-    pub fn wants(&self, slot: usize) -> bool {
-        let has = |slot: usize| self.0[slot / 64].load(Ordering::Acquire) >> (slot % 64) & 1 == 1;
-        has(slot) || has(PATTERNS_SLOT)
+    pub(super) fn wants(&self, slot: usize) -> bool {
+        self.has(slot) || self.has(PATTERNS_SLOT)
+    }
+
+    /// Whether it has clients that are told of changes of keys: those that keep values, and subscribers if
+    /// there are `events` for them.
+    #[inline]
+    pub(super) fn wants_changes(&self, events: bool) -> bool {
+        self.has(TRACKERS_SLOT) || (events && self.has(LISTENERS_SLOT))
+    }
+
+    /// Whether it has subscribers that have to hear of every change.
+    #[inline]
+    pub(super) fn has_listeners(&self) -> bool {
+        self.has(LISTENERS_SLOT)
+    }
+
+    /// Whether it cannot keep up with telling them.
+    #[inline]
+    pub(super) fn is_behind(&self) -> bool {
+        self.has(BEHIND_SLOT)
+    }
+
+    #[inline]
+    fn has(&self, slot: usize) -> bool {
+        self.0[slot / 64].load(Ordering::Acquire) >> (slot % 64) & 1 == 1
     }
 }
 

@@ -3,11 +3,12 @@
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::config::CONNECTION_SLOTS;
+use crate::server::core_message::ReplyTo;
 use crate::server::net_ring::Token;
 use ringlane_types::request::Consistency;
 
 /// Bytes before each message: see [`Head`].
-pub const HEAD_BYTES: usize = 16;
+pub(super) const HEAD_BYTES: usize = 16;
 /// Maximum buffers in transit between two cores; a further one waits at the sender.
 const BUFFERS: usize = 64;
 /// Empty buffers kept by a sender, and the capacity that each may retain.
@@ -19,21 +20,12 @@ const BUFFER_BYTES: usize = 4 << 10;
 /// do not grow with the length of a turn.
 const FULL_BYTES: usize = 16 << 10;
 
-/// The receiver of an answer: a connection of the requesting core and its request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplyTo {
-    /// The connection.
-    pub token: Token,
-    /// The request's number in its pipeline.
-    pub sequence: u32,
-}
-
 /// What precedes a message, besides its length. Four little-endian numbers of 32 bits:
 ///
 /// | length of the message | connection (24 bits), consistency (8 bits) | generation | sequence |
 /// | --- | --- | --- | --- |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub(super) struct Head {
     /// The receiver of the answer.
     pub to: ReplyTo,
     /// The consistency of a request.
@@ -74,7 +66,7 @@ impl Head {
 /// Consecutive messages. Its memory is zeroed when it grows and never again, so it is not a plain
 /// vector: one that is cleared and resized would be zeroed for every message.
 #[derive(Debug, Default)]
-pub struct Buffer {
+pub(super) struct Buffer {
     room: Vec<u8>,
     used: usize,
 }
@@ -124,7 +116,7 @@ impl Buffer {
 }
 
 /// One lane between two cores: the sender's end.
-pub struct Sender {
+pub(super) struct Sender {
     buffers: Producer<Buffer>,
     /// Buffers returned by the receiver.
     returned: Consumer<Buffer>,
@@ -140,7 +132,7 @@ pub struct Sender {
 }
 
 /// One lane between two cores: the receiver's end.
-pub struct Receiver {
+pub(super) struct Receiver {
     buffers: Consumer<Buffer>,
     returns: Producer<Buffer>,
     /// The current buffer.
@@ -149,7 +141,7 @@ pub struct Receiver {
     at: usize,
 }
 
-pub fn lane(bytes_max: usize) -> (Sender, Receiver) {
+pub(super) fn lane(bytes_max: usize) -> (Sender, Receiver) {
     let (buffers_in, buffers_out) = RingBuffer::new(BUFFERS);
     // Buffers in transit, the current one, and those returned since the sender last checked.
     let (returns_in, returns_out) = RingBuffer::new(2 * BUFFERS);
@@ -171,7 +163,7 @@ pub fn lane(bytes_max: usize) -> (Sender, Receiver) {
 impl Sender {
     /// Collects one message whose body `encode` writes into exactly `bytes` bytes.
     #[inline]
-    pub fn stage(&mut self, head: Head, bytes: usize, encode: impl FnOnce(&mut [u8])) {
+    pub(super) fn stage(&mut self, head: Head, bytes: usize, encode: impl FnOnce(&mut [u8])) {
         let start = self.staged.len();
         let (place, body) = self.staged.extend(HEAD_BYTES + bytes).split_at_mut(HEAD_BYTES);
         place.copy_from_slice(&head.encode(bytes));
@@ -184,13 +176,13 @@ impl Sender {
 
     /// Collected bytes not passed yet.
     #[inline]
-    pub fn staged_bytes(&self) -> usize {
+    pub(super) fn staged_bytes(&self) -> usize {
         self.staged.len()
     }
 
     /// Passes the rest, if there is room. True if any buffer was passed since the last call: then
     /// the receiver must be awake.
-    pub fn publish(&mut self) -> bool {
+    pub(super) fn publish(&mut self) -> bool {
         if !self.staged.is_empty() {
             self.hand_over();
         }
@@ -227,7 +219,7 @@ impl Sender {
 
 impl Receiver {
     /// Ensures that the current buffer has an unhandled message. False if none has arrived.
-    pub fn take(&mut self) -> bool {
+    pub(super) fn take(&mut self) -> bool {
         while self.at == self.current.len() {
             let Ok(next) = self.buffers.pop() else { return false };
             let done = std::mem::replace(&mut self.current, next);
@@ -238,7 +230,7 @@ impl Receiver {
     }
 
     /// Marks the next `bytes` bytes of messages, heads included, as handled.
-    pub fn advance(&mut self, bytes: usize) {
+    pub(super) fn advance(&mut self, bytes: usize) {
         self.at += bytes;
         if self.at == self.current.len() {
             let done = std::mem::take(&mut self.current);
@@ -255,25 +247,25 @@ impl Receiver {
 
     /// The unhandled messages of the current buffer.
     #[inline]
-    pub fn messages(&self) -> LaneMessages<'_> {
+    pub(super) fn messages(&self) -> LaneMessages<'_> {
         LaneMessages(&self.current.bytes()[self.at..])
     }
 
     /// Whether a further buffer has arrived.
     #[inline]
-    pub fn has_arrivals(&self) -> bool {
+    pub(super) fn has_arrivals(&self) -> bool {
         !self.buffers.is_empty()
     }
 
     /// Whether there are unhandled messages.
     #[inline]
-    pub fn has_more(&self) -> bool {
+    pub(super) fn has_more(&self) -> bool {
         self.at < self.current.len() || self.has_arrivals()
     }
 }
 
 /// The messages in `bytes`, each with its head.
-pub struct LaneMessages<'b>(pub &'b [u8]);
+pub(super) struct LaneMessages<'b>(pub &'b [u8]);
 
 impl<'b> Iterator for LaneMessages<'b> {
     type Item = (Head, &'b [u8]);

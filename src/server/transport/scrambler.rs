@@ -6,7 +6,7 @@
 
 use std::mem;
 
-use super::{Layer, ReceiveOutcome, Steps};
+use crate::server::layer::{Layer, ReceiveOutcome, Steps};
 
 const HELLO: u8 = 1;
 const DATA: u8 = 2;
@@ -123,6 +123,14 @@ impl Layer for Scrambler {
 
     fn end(&mut self) {
         self.record(GOODBYE, b"");
+    }
+
+    fn is_handshaking(&self) -> bool {
+        !self.is_open()
+    }
+
+    fn unread_bytes(&self) -> usize {
+        self.received.len()
     }
 
     fn bytes_held(&self) -> usize {

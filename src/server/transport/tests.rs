@@ -7,10 +7,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::scrambler::Scrambler;
-use super::{Layer, ReceiveOutcome, Steps};
 use crate::config::{Config, TransportKind};
+use crate::server::layer::{Layer, ReceiveOutcome, Steps};
 use crate::server::{StartedCores, host, listener, start_cores};
 
+#[expect(unreachable_pub, reason = "integration tests use it, too")]
 #[path = "../../../tests/transcripts/player.rs"]
 mod player;
 
@@ -97,7 +98,7 @@ impl Client {
     fn try_receive(&mut self) -> io::Result<usize> {
         let mut wire = [0; 4096];
         let bytes = self.stream.read(&mut wire)?;
-        let mut steps = Steps(u32::MAX);
+        let mut steps = Steps::at_most(u32::MAX);
         let progress = self.layer.receive(&wire[..bytes], &mut self.received, &mut steps);
         assert_eq!(progress, ReceiveOutcome::Used, "the server speaks the layer");
         Ok(bytes)
@@ -245,8 +246,11 @@ fn a_step_that_there_is_no_time_for_is_taken_later() {
     let (mut client, mut server) = (Scrambler::client(), Scrambler::server());
     let (mut wire, mut input) = (Vec::new(), Vec::new());
     client.send(&[], &mut wire);
-    assert_eq!(server.receive(&wire, &mut input, &mut Steps(0)), ReceiveOutcome::Postponed);
+    assert_eq!(
+        server.receive(&wire, &mut input, &mut Steps::at_most(0)),
+        ReceiveOutcome::Postponed
+    );
     assert!(!server.has_output());
-    assert_eq!(server.receive(b"", &mut input, &mut Steps(1)), ReceiveOutcome::Used);
+    assert_eq!(server.receive(b"", &mut input, &mut Steps::at_most(1)), ReceiveOutcome::Used);
     assert!(server.has_output());
 }

@@ -5,8 +5,8 @@ use glommio::LocalExecutorBuilder;
 use glommio::net::TcpListener;
 
 use super::*;
-use ringlane_cluster::frame::AuthKey;
 use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::{ClientEndpoint, Peer};
 use ringlane_cluster::membership::Terms;
 use ringlane_cluster::quorum::Replication;
@@ -21,7 +21,7 @@ fn party(id: &str, cluster: &str, key: Option<&[u8]>) -> Arc<Party> {
         frame_bytes_max: 1 << 20,
         clients: ClientEndpoint::default(),
         terms: Terms::new(cluster, RingParameters::default(), Replication::default()),
-        key: key.map(AuthKey::from_file_contents),
+        key: key.map(|key| AuthKey::from_file_contents(key).into()),
         listed: None,
     })
 }

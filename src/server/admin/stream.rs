@@ -1,0 +1,55 @@
+//! A connection to the admin port, plain or encrypted.
+
+use std::io;
+use std::net::Shutdown;
+
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use glommio::net::TcpStream;
+
+use crate::server::layer::{Layer, ReceiveOutcome, Steps};
+use crate::server::tls::TlsSession;
+
+/// A socket, and its TLS session if the port is encrypted.
+pub(super) struct AdminStream {
+    pub(super) socket: TcpStream,
+    pub(super) tls: Option<TlsSession>,
+}
+
+impl AdminStream {
+    /// Receives once, and appends to `input` what that carries: perhaps nothing. False if no more will come.
+    pub(super) async fn receive(&mut self, input: &mut Vec<u8>) -> io::Result<bool> {
+        let mut buffer = [0; 2048];
+        let bytes = self.socket.read(&mut buffer).await?;
+        let Some(tls) = &mut self.tls else {
+            input.extend_from_slice(&buffer[..bytes]);
+            return Ok(bytes > 0);
+        };
+        let mut outcome = tls.receive(&buffer[..bytes], input, &mut Steps::of_a_turn());
+        while outcome == ReceiveOutcome::Postponed {
+            outcome = tls.receive(b"", input, &mut Steps::of_a_turn());
+        }
+        self.send(b"").await?;
+        // This executor also gossips.
+        glommio::executor().yield_task_queue_now().await;
+        Ok(bytes > 0 && outcome == ReceiveOutcome::Used)
+    }
+
+    /// Sends all of `bytes`.
+    pub(super) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else { return self.socket.write_all(bytes).await };
+        let mut wire = Vec::new();
+        tls.send(&[bytes], &mut wire);
+        self.socket.write_all(&wire).await
+    }
+
+    /// Tells an encrypted client that nothing was cut off.
+    pub(super) async fn finish(&mut self) -> io::Result<()> {
+        self.tls.iter_mut().for_each(Layer::end);
+        self.send(b"").await
+    }
+
+    /// Closes it.
+    pub(super) async fn close(self) {
+        let _ = self.socket.shutdown(Shutdown::Write).await;
+    }
+}

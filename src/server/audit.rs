@@ -1,0 +1,60 @@
+//! The latest refusals of logins and commands, for `ACL LOG`. It names no keys and no passwords.
+
+use std::collections::VecDeque;
+
+use ringlane_types::data::DataWriter;
+use ringlane_types::time::Instant;
+
+/// Different refusals that are kept, as in Redis; a further one replaces the oldest.
+const ENTRIES_MAX: usize = 128;
+
+/// The log, the latest first.
+#[derive(Debug, Default)]
+pub(super) struct AuditLog(VecDeque<Entry>);
+
+/// What was refused.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct AuditEvent {
+    /// `auth`, or the right that was missing.
+    pub reason: &'static str,
+    pub command: &'static str,
+    /// Empty if there is no such user.
+    pub user: Box<[u8]>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    event: AuditEvent,
+    count: u64,
+    last: Instant,
+}
+
+impl AuditLog {
+    /// Notes that something has happened `count` times more.
+    pub(super) fn note(&mut self, event: AuditEvent, count: u64, now: Instant) {
+        let same = self.0.iter().position(|entry| entry.event == event);
+        let earlier = same.and_then(|at| self.0.remove(at)).map_or(0, |entry| entry.count);
+        self.0.truncate(ENTRIES_MAX - 1);
+        self.0.push_front(Entry { event, count: earlier + count, last: now });
+    }
+
+    /// Writes the latest entries, under Redis' names.
+    pub(super) fn write(&self, entries: usize, now: Instant, answer: &mut DataWriter<'_>) {
+        answer.list(self.0.len().min(entries));
+        for Entry { event, count, last } in self.0.iter().take(entries) {
+            answer.map(6);
+            answer.bytes(b"count");
+            answer.integer(*count as i64);
+            for (name, value) in [
+                ("reason", event.reason.as_bytes()),
+                ("object", event.command.to_lowercase().as_bytes()),
+                ("username", &event.user),
+                ("age-seconds", now.since(*last).as_secs_f64().to_string().as_bytes()),
+                ("client-info", b""),
+            ] {
+                answer.bytes(name.as_bytes());
+                answer.bytes(value);
+            }
+        }
+    }
+}

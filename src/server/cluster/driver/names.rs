@@ -1,0 +1,80 @@
+//! Looks up host names. Those of other nodes often until there is a cluster, then now and then, since
+//! the nodes behind a name change. This node's own name until it has an address: in a cluster of
+//! containers it may come to exist only after the process.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+
+use super::ClusterDriver;
+use crate::config::ClusterConfig;
+use crate::config::node_address::NodeAddress;
+use crate::server::control_mesh::ControlMesh;
+use crate::server::node::Node;
+use crate::stats::ClusterView;
+use ringlane_cluster::governor::GovernorEvent;
+
+/// Pause between look-ups of a node that belongs to no cluster.
+const PAUSE_ALONE: Duration = Duration::from_secs(1);
+/// The same of a member.
+const PAUSE: Duration = Duration::from_secs(30);
+/// Look-ups in vain of this node's own name between two log lines.
+const REPORT_EVERY: u32 = 3;
+
+/// Where other nodes reach this one, as soon as its name has an address; `None` if the node is stopped
+/// before.
+pub(crate) async fn own_address(
+    node: &Node,
+    mesh: &ControlMesh,
+    config: &ClusterConfig,
+) -> Option<SocketAddr> {
+    let name = match &config.advertise {
+        NodeAddress::Ip(address) => return Some(*address),
+        NodeAddress::Name(name) => name,
+    };
+    let reason = format!("waiting for this node's own name, {name}, to have an address");
+    for attempt in 0u32.. {
+        let asked = name.clone();
+        let look_up = glommio::executor().spawn_blocking(move || addresses(&asked));
+        // A resolver may take its time.
+        let left = async {
+            mesh.until(|| node.is_leaving()).await;
+            Vec::new()
+        };
+        let found = or(look_up, left).await;
+        // A name may have addresses of both families.
+        let fits = |address: &&SocketAddr| address.is_ipv4() == config.listen.is_ipv4();
+        if let Some(address) = found.iter().find(fits).or(found.first()) {
+            return Some(*address);
+        }
+        if node.is_leaving() {
+            break;
+        }
+        if attempt.is_multiple_of(REPORT_EVERY) {
+            log::warn!("no cluster yet: {reason}");
+            let awaits = Some(reason.clone());
+            node.set_members(ClusterView { awaits, ..ClusterView::default() }, None);
+        }
+        glommio::timer::sleep(PAUSE_ALONE).await;
+    }
+    None
+}
+
+/// Resolves the names as long as the node runs. The resolver blocks, so it has a thread of its own.
+pub(crate) async fn resolve(driver: Rc<ClusterDriver>) {
+    loop {
+        let (names, is_member) = driver.join_names();
+        for name in names {
+            let asked = name.clone();
+            let found = glommio::executor().spawn_blocking(move || addresses(&asked)).await;
+            driver.event(GovernorEvent::Resolved { name: &name, addresses: &found });
+        }
+        glommio::timer::sleep(if is_member { PAUSE } else { PAUSE_ALONE }).await;
+    }
+}
+
+fn addresses(name: &str) -> Vec<SocketAddr> {
+    name.to_socket_addrs().map(Iterator::collect).unwrap_or_default()
+}

@@ -1,0 +1,132 @@
+//! Does what an operator asks for, and says what came of it.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+
+use super::ClusterDriver;
+use crate::server::secret_file;
+use crate::steering::{SteeringCommand, SteeringRequest};
+use ringlane_cluster::governor::{GovernorEvent, SteeringRefusal};
+use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
+use ringlane_ring::WEIGHT_MAX;
+
+/// Longest wait for a decision of the members; a change that they put off takes effect later.
+const DECISION_WAIT: Duration = Duration::from_secs(3);
+
+impl ClusterDriver {
+    /// Does what is asked for; one sentence about the outcome.
+    ///
+    /// # Errors
+    /// Why it is refused, in one sentence.
+    pub(crate) async fn steer(
+        self: &Rc<Self>,
+        request: &SteeringRequest,
+    ) -> Result<String, String> {
+        let SteeringRequest { command, node, is_forced } = request;
+        let own = &self.node.config.cluster.as_ref().expect("it has a driver").node_id;
+        if *command != SteeringCommand::Forget && node != own {
+            return Err(format!("this is {own}, not {node}: ask the admin port of {node} itself"));
+        }
+        let outcome = match command {
+            SteeringCommand::Drain => self.drain(node, *is_forced),
+            SteeringCommand::Forget => self.forget(node, *is_forced).await,
+            SteeringCommand::RotateKey(round, key) => self.rotate_key(node, *round, *key).await,
+            SteeringCommand::Reweight(weight) => self.reweight(node, *weight).await,
+        };
+        match &outcome {
+            Ok(text) => log::warn!("by request of an operator: {text}"),
+            Err(text) => log::warn!("refused a request of an operator: {text}"),
+        }
+        outcome
+    }
+
+    fn drain(&self, node: &str, is_forced: bool) -> Result<String, String> {
+        if self.node.is_leaving() {
+            return Ok(format!("{node} is already leaving the cluster"));
+        }
+        match self.state.borrow().governor.check_drain() {
+            Err(refusal) if !(is_forced && refusal.yields_to_force()) => {
+                return Err(refused(node, "drained", &refusal));
+            }
+            _ => self.node.drain(),
+        }
+        Ok(format!("{node} is leaving the cluster, and ends when others have copied its items"))
+    }
+
+    async fn forget(self: &Rc<Self>, node: &str, is_forced: bool) -> Result<String, String> {
+        let key = self.state.borrow().governor.forgettable(node, is_forced);
+        let key = key.map_err(|refusal| refused(node, "forgotten", &refusal))?;
+        self.event(GovernorEvent::Forget(key));
+        Ok(match self.decided(|weight| weight.is_none(), key).await {
+            true => format!("{node} is forgotten"),
+            false => format!(
+                "{node} will be forgotten when more than half of the members agree: forget the other dead ones, \
+                 too, through each node that lives"
+            ),
+        })
+    }
+
+    async fn reweight(self: &Rc<Self>, node: &str, weight: u32) -> Result<String, String> {
+        if !(1..=WEIGHT_MAX).contains(&weight) {
+            return Err(format!("a weight of {weight} is not possible: use 1 to {WEIGHT_MAX}"));
+        }
+        self.event(GovernorEvent::SetWeight(weight));
+        Ok(match self.decided(|now| now == Some(weight), NodeKey::of(node)).await {
+            true => {
+                format!("{node} has weight {weight}: items move until all members have settled")
+            }
+            false => format!("{node} gets weight {weight} after the change that is under way"),
+        })
+    }
+
+    /// The cluster's keys as they are now, if it has any.
+    pub(crate) fn keys(&self) -> Option<Keyring> {
+        self.party.borrow().key.clone()
+    }
+
+    /// Takes a round of the rotation to the key in this node's key file, which must have this fingerprint.
+    async fn rotate_key(
+        &self,
+        node: &str,
+        round: RotationRound,
+        fingerprint: u64,
+    ) -> Result<String, String> {
+        let path = self.node.config.cluster.as_ref().and_then(|config| config.key_file.clone());
+        let path = path.ok_or_else(|| format!("{node} has no key: a first one takes a restart"))?;
+        let file = format!("{} of {node}", path.display());
+        let read = glommio::executor().spawn_blocking(move || secret_file::read_key(&path)).await;
+        let new = AuthKey::from_file_contents(&read.map_err(|why| format!("{file} {why}"))?);
+        if new.fingerprint() != fingerprint {
+            return Err(format!("{file} does not hold the new key: put it there first"));
+        }
+        let keys = self.keys().and_then(|keys| keys.after(round, &new));
+        let keys =
+            keys.ok_or_else(|| format!("{node} is amid another rotation: finish that first"))?;
+        Arc::make_mut(&mut self.party.borrow_mut()).key = Some(keys.clone());
+        self.state.borrow_mut().governor.set_keys(keys);
+        Ok(match round {
+            RotationRound::Accept => format!("{node} accepts the new key"),
+            RotationRound::Use => format!("{node} uses the new key"),
+            RotationRound::Retire => format!("{node} has retired the old key"),
+        })
+    }
+
+    /// Waits a moment for the weight of a member to become as expected; `None` off the roster.
+    async fn decided(&self, is_so: impl Fn(Option<u32>) -> bool, node: NodeKey) -> bool {
+        let is_decided = || {
+            let state = self.state.borrow();
+            is_so(state.governor.roster().and_then(|roster| Some(roster.member(node)?.weight)))
+        };
+        or(self.mesh.until(is_decided), glommio::timer::sleep(DECISION_WAIT)).await;
+        is_decided()
+    }
+}
+
+fn refused(node: &str, done: &str, refusal: &SteeringRefusal) -> String {
+    let insist = if refusal.yields_to_force() { " (--force insists)" } else { "" };
+    format!("{node} cannot be {done}: {refusal}{insist}")
+}

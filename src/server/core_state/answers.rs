@@ -1,0 +1,60 @@
+//! Answers of other cores and nodes, on their way to the clients of this core.
+
+use super::{CoreState, Waiting};
+use crate::server::agenda::Agenda;
+use crate::server::connection_table::ConnectionTable;
+use crate::server::core_message::ReplyTo;
+use crate::server::mesh::Mesh;
+use ringlane_protocol::command_stats::Failure;
+use ringlane_protocol::pipeline::Completion;
+use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
+
+impl CoreState {
+    /// Handles an answer of another core.
+    pub(in crate::server) fn complete(&mut self, to: ReplyTo, response: &Response<'_>) {
+        let Self { connections, spare_outputs, agenda, waiting, now, .. } = self;
+        let failure = complete(connections, spare_outputs, (agenda, waiting), to, response, *now);
+        self.engine.commands.end(failure);
+    }
+
+    /// Distributes the answers of other nodes among the cores whose clients have asked. Returns the epoch
+    /// for which all data assigned to this core has arrived, if it has just now.
+    pub(in crate::server) fn distribute_answers(&mut self, mesh: &mut Mesh) -> Option<u64> {
+        let Self { engine, connections, spare_outputs, agenda, waiting, now, .. } = self;
+        let own = engine.config().core;
+        let mut failures = Vec::new();
+        let settled = engine.take_answers(|asker, response| {
+            let to = ReplyTo::of(&asker);
+            if asker.core == own {
+                let lists = (&mut *agenda, &mut *waiting);
+                let failure = complete(connections, spare_outputs, lists, to, response, *now);
+                failures.extend((failure != Failure::default()).then_some(failure));
+            } else {
+                mesh.answer(asker.core, to, response);
+            }
+        });
+        failures.into_iter().for_each(|failure| engine.commands.end(failure));
+        settled
+    }
+}
+
+/// Handles an answer for one of `connections`, if it is still open. Returns the failure that it is, if
+/// it is one.
+fn complete(
+    connections: &mut ConnectionTable,
+    spare_outputs: &mut Vec<Vec<u8>>,
+    (agenda, waiting): (&mut Agenda, &mut Waiting),
+    to: ReplyTo,
+    response: &Response<'_>,
+    now: Instant,
+) -> Failure {
+    let Some(connection) = connections.named(to.token) else { return Failure::default() };
+    connection.out.ensure_buffer(spare_outputs);
+    let completion = Completion::Response(response);
+    let pipeline = &mut connection.session.pipeline;
+    let failure = pipeline.complete(to.sequence, completion, now, &mut connection.out);
+    waiting.list(connection);
+    agenda.mark_dirty(connection);
+    failure
+}

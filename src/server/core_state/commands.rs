@@ -1,0 +1,510 @@
+//! Commands for the whole node: queries every core, collects the replies, answers the client.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use slab::Slab;
+
+use super::{COMMAND_REQUESTS, CoreState};
+use crate::server::connection::{Connection, Life};
+use crate::server::core_message::{CoreMessage, CoreQuery, CoreReply, ItemsQuery, ReplyTo};
+use crate::server::mesh::Mesh;
+use crate::server::net_ring::Token;
+use crate::server::node::Node;
+use crate::server::tls::Reload;
+use crate::server::{process, topology};
+use crate::stats::{CoreStats, Snapshot, Topic};
+use listings::{CONNECTIONS_AT_ONCE, Listed, Listing};
+use ringlane_engine::{PrefixCounters, Transaction};
+use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand};
+use ringlane_protocol::command_stats::CommandStats;
+use ringlane_protocol::compact::encode_topology;
+use ringlane_protocol::pipeline::Completion;
+use ringlane_protocol::resp::{ConfigChange, encode_data};
+use ringlane_protocol::{
+    Output, Reply, ReplyForm, encode_admin, encode_stat, encode_stats_end, encode_stats_text,
+};
+use ringlane_shard::ReassignOutcome;
+use ringlane_types::call::Arguments;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::key::Database;
+use ringlane_types::request::Hit;
+use ringlane_types::time::Instant;
+
+mod channel_queries;
+mod clients;
+mod keys;
+#[cfg(test)]
+pub(super) mod later;
+pub(super) mod listings;
+mod plan;
+mod redis_cluster;
+mod reloads;
+mod resp_queries;
+mod users;
+mod walks;
+
+use plan::CommandPlan;
+use walks::{Delivery, WalkInProgress};
+
+/// How many commands may collect the statistics of all cores at once: these take tens of KiB for each core.
+const COLLECTING_MAX: usize = 8;
+
+/// The node commands whose clients are on this core.
+#[derive(Default)]
+pub(super) struct NodeCommands {
+    /// Those in progress, by the number under which cores reply.
+    pending: Slab<PendingCommand>,
+    /// How many of them collect statistics.
+    collecting: usize,
+    /// Those that will when it is their turn.
+    awaiting_others: VecDeque<PendingCommand>,
+    /// Long parts of lists that they have asked for.
+    long_slices: usize,
+    /// Those among them whose client must read before they go on.
+    awaiting_reader: Vec<u32>,
+    /// Those that wait for the TLS files to be read again, one per connection.
+    reloads: Vec<(Token, u32, Reload)>,
+    logins: users::CoreLogins,
+}
+
+/// A node command in progress.
+struct PendingCommand {
+    token: Token,
+    sequence: u32,
+    kind: Gather,
+    /// Cores that have not replied yet.
+    waiting: usize,
+    collected: Collected,
+}
+
+impl PendingCommand {
+    /// A command that ends with the `waiting`th reply.
+    pub(super) fn new(token: Token, sequence: u32, kind: Gather, waiting: usize) -> Self {
+        Self { token, sequence, kind, waiting, collected: Collected::default() }
+    }
+}
+
+/// How the replies of the cores are combined.
+enum Gather {
+    /// Answer with this once all have confirmed.
+    Acknowledge(AdminAnswer),
+    Stats(Topic),
+    /// INFO with these sections, in Redis' cluster mode or not.
+    Info(Vec<u8>, bool),
+    /// DBSIZE.
+    ItemCount(Database),
+    /// PUBSUB NUMSUB for these names.
+    Subscribers(Vec<u8>),
+    Prefixes,
+    /// `cache_memlimit`, or CONFIG SET with other settings besides.
+    Settings(ConfigChange),
+    Reassign,
+    Crawl {
+        classes: Vec<u8>,
+    },
+    /// Written as the cores list it, one after the other.
+    List(Listing),
+    /// Collected from one core after the other.
+    Walk(WalkInProgress),
+    /// Written as the client reads.
+    Delivery(Delivery),
+}
+
+impl Gather {
+    /// Whether every core has to tell all of its statistics.
+    fn collects_statistics(&self) -> bool {
+        matches!(
+            self,
+            Gather::Stats(_) | Gather::Info(..) | Gather::ItemCount(_) | Gather::Crawl { .. }
+        )
+    }
+}
+
+#[derive(Default)]
+struct Collected {
+    stats: Vec<(u32, CoreStats)>,
+    prefixes: PrefixCounters,
+    subscribers: Vec<usize>,
+    refused: bool,
+    reassigned: Option<ReassignOutcome>,
+}
+
+impl CoreState {
+    /// Starts a node command of a connection whose pipeline is empty.
+    pub(super) fn begin_command(
+        &mut self,
+        index: u32,
+        command: AdminCommand<'_>,
+        reply: &Reply<'_>,
+        mesh: &mut Mesh,
+    ) {
+        let pipelined = self.connection_at(index).has_answers();
+        let plan = match command {
+            AdminCommand::Resp(query) if !reply.form.is_answered() && query.only_reads() => {
+                CommandPlan::Data(Vec::new())
+            }
+            AdminCommand::Resp(query) => self.plan_query(query, index, reply),
+            AdminCommand::LogIn { credentials, client_name } => {
+                let Some(plan) = self.plan_login(index, &credentials, client_name, reply.form)
+                else {
+                    return;
+                };
+                plan
+            }
+            command => self.plan(command),
+        };
+        let plan = match (plan, command) {
+            (CommandPlan::ListItems(..), AdminCommand::Dump { keys_only, .. }) if pipelined => {
+                CommandPlan::Answer(AdminAnswer::DumpPipelined { keys_only })
+            }
+            (plan, _) => plan,
+        };
+        self.carry_out(index, plan, reply, mesh);
+    }
+
+    /// Answers a command by its plan, or begins what that takes.
+    fn carry_out(&mut self, index: u32, plan: CommandPlan, reply: &Reply<'_>, mesh: &mut Mesh) {
+        let connection = self.connection_at(index);
+        connection.session.quantum -= COMMAND_REQUESTS;
+        let token = connection.token;
+        let sequence = connection.session.pipeline.reserve(reply);
+        match plan {
+            CommandPlan::Answer(answer) => self.finish(token, sequence, &|reply, mut out| {
+                encode_admin(reply, answer, &mut out);
+            }),
+            CommandPlan::Topology => self.answer_topology(token, sequence),
+            #[cfg(test)]
+            CommandPlan::Later => self.answer_later(token, sequence),
+            CommandPlan::Reload(reload) => self.await_reload(token, sequence, reload),
+            CommandPlan::Data(data) => self.answer_data(token, sequence, &data),
+            CommandPlan::Shared(text) => self.deliver_shared(token, sequence, text),
+            CommandPlan::Walk(walk, core) => self.begin_walk(token, sequence, (walk, core), mesh),
+            CommandPlan::Stop => {
+                connection.life.advance(Life::Draining);
+                self.finish(token, sequence, &|_, _| {});
+                self.node.leave();
+            }
+            CommandPlan::Ask(kind, queries) => {
+                let queries = queries.iter().map(|query| query());
+                self.ask_all(token, sequence, kind, queries.collect(), mesh);
+            }
+            CommandPlan::AskOne(kind, query) => {
+                self.ask_all(token, sequence, kind, vec![query], mesh);
+            }
+            CommandPlan::Flush(databases, at) => {
+                connection.input.await_node();
+                self.send_off_flush(ReplyTo { token, sequence }, databases, at, mesh);
+            }
+            CommandPlan::Swap(databases) => {
+                connection.input.await_node();
+                let client = ReplyTo { token, sequence }.asker(self.engine.config().core);
+                let swap = Transaction::swap(client, databases, self.core_count());
+                mesh.send(0, CoreMessage::Transaction(swap));
+            }
+            CommandPlan::Pop(function, keys, until) => {
+                self.begin_wait((token, sequence), (function, keys, until), mesh);
+            }
+            CommandPlan::ListItems(query, left) => {
+                connection.out.bytes(query.dump.opening());
+                self.begin_listing(token, sequence, Listed::Items { query, left }, mesh);
+            }
+            CommandPlan::ListConnections => {
+                let listed = Listed::Connections { from: 0, form: reply.form };
+                self.begin_listing(token, sequence, listed, mesh);
+            }
+        }
+    }
+
+    pub(super) fn core_count(&self) -> u32 {
+        self.engine.config().core_count
+    }
+
+    fn ask_all(
+        &mut self,
+        token: Token,
+        sequence: u32,
+        kind: Gather,
+        queries: Vec<CoreQuery>,
+        mesh: &mut Mesh,
+    ) {
+        let cores = self.core_count();
+        self.connection_at(token.index).input.await_node();
+        let waiting = cores as usize * queries.len();
+        let command = PendingCommand::new(token, sequence, kind, waiting);
+        if command.kind.collects_statistics() {
+            if self.node_commands.collecting == COLLECTING_MAX {
+                return self.node_commands.awaiting_others.push_back(command);
+            }
+            self.node_commands.collecting += 1;
+        }
+        let number = self.node_commands.pending.insert(command) as u32;
+        let here = self.engine.config().core;
+        for query in queries {
+            for core in (0..cores).filter(|&core| core != here) {
+                mesh.send(core, CoreMessage::Query(number, query.clone()));
+            }
+            let reply = self.answer_query(query);
+            self.on_reply(here, number, reply, mesh);
+        }
+    }
+
+    /// Answers a command about this core.
+    pub(in crate::server) fn answer_query(&mut self, query: CoreQuery) -> CoreReply {
+        match query {
+            CoreQuery::Stats => CoreReply::Stats(Box::new(self.stats())),
+            CoreQuery::Connections { from } => {
+                let (connections, next) = self.list_connections(from, CONNECTIONS_AT_ONCE);
+                CoreReply::Connections { connections, next }
+            }
+            CoreQuery::Prefixes => CoreReply::Prefixes(Box::new(
+                self.engine.finishing.prefixes.clone().unwrap_or_default(),
+            )),
+            CoreQuery::CountPrefixes(on) => {
+                // What has been counted remains visible.
+                self.engine.finishing.prefixes.get_or_insert_default().switch(on);
+                CoreReply::Done
+            }
+            CoreQuery::ResetCounters => {
+                self.engine.shard.reset_counters();
+                self.engine.pubsub.counters = Default::default();
+                self.engine.commands = CommandStats::default();
+                self.poll_policy.longest_turn = Duration::ZERO;
+                if let Some(prefixes) = &mut self.engine.finishing.prefixes {
+                    prefixes.clear();
+                }
+                self.counters = Default::default();
+                CoreReply::Done
+            }
+            CoreQuery::FlushAll(databases, at) => {
+                self.engine.flush_everywhere_at(databases, at, self.now);
+                CoreReply::Done
+            }
+            CoreQuery::Pause(until) => {
+                self.paused_until = until;
+                CoreReply::Done
+            }
+            CoreQuery::MemoryLimit(bytes) => {
+                CoreReply::MemoryLimit(self.engine.shard.set_memory_limit(bytes))
+            }
+            CoreQuery::ReassignPage(from, to) => {
+                CoreReply::Reassigned(self.engine.shard.reassign_page(from, to))
+            }
+            CoreQuery::Subscribers(kind, names) => {
+                let pubsub = &self.engine.pubsub;
+                CoreReply::Subscribers(channel_queries::count_subscribers(pubsub, kind, &names))
+            }
+            CoreQuery::Channels(query) => {
+                CoreReply::Slice(channel_queries::list(&self.engine.pubsub, &query))
+            }
+            CoreQuery::Clients(query) => CoreReply::Slice(self.visit_clients(&query)),
+            CoreQuery::Keys(query) => CoreReply::Slice(self.list_keys(&query)),
+            CoreQuery::Items(ItemsQuery { dump, classes, mut cursor, limit }) => {
+                let (mut lines, mut count) = (Vec::new(), 0);
+                let now = self.now;
+                let visit = |hit: &Hit<'_>| {
+                    if classes.include(hit.class) && !hit.deadline.is_past(now) {
+                        dump.item(hit, now, &mut lines);
+                        count += 1;
+                    }
+                };
+                let first = self.engine.databases().stored(Database::FIRST);
+                let more = self.engine.shard.scan(first, &mut cursor, limit, now, visit);
+                CoreReply::Items { lines, count, next: more.then_some(cursor) }
+            }
+        }
+    }
+
+    /// Handles core `from`'s reply to command `number`.
+    pub(in crate::server) fn on_reply(
+        &mut self,
+        from: u32,
+        number: u32,
+        reply: CoreReply,
+        mesh: &mut Mesh,
+    ) {
+        let command =
+            self.node_commands.pending.get_mut(number as usize).expect("asked under this number");
+        let collected = &mut command.collected;
+        match reply {
+            CoreReply::Done => {}
+            CoreReply::Stats(stats) => collected.stats.push((from, *stats)),
+            CoreReply::Prefixes(prefixes) => collected.prefixes.add(&prefixes),
+            CoreReply::MemoryLimit(possible) => collected.refused |= !possible,
+            CoreReply::Reassigned(outcome) => {
+                // One core that moves a page suffices; otherwise the first refusal is reported.
+                if outcome == ReassignOutcome::Started || collected.reassigned.is_none() {
+                    collected.reassigned = Some(outcome);
+                }
+            }
+            CoreReply::Subscribers(counts) => {
+                collected.subscribers.resize(counts.len(), 0);
+                collected.subscribers.iter_mut().zip(counts).for_each(|(all, more)| *all += more);
+            }
+            CoreReply::Slice(slice) => return self.on_slice(number, slice, mesh),
+            CoreReply::Items { lines, count, next } => {
+                return self.on_items(number, &lines, count, next, mesh);
+            }
+            CoreReply::Connections { connections, next } => {
+                return self.on_connections(number, &connections, next, mesh);
+            }
+        }
+        command.waiting -= 1;
+        if command.waiting == 0 {
+            let command = self.node_commands.pending.remove(number as usize);
+            let has_collected = command.kind.collects_statistics();
+            self.complete_command(command);
+            if has_collected {
+                self.node_commands.collecting -= 1;
+                self.collect_for_next(mesh);
+            }
+        }
+    }
+
+    /// Begins to collect statistics for the next client that waits for that and has not left.
+    fn collect_for_next(&mut self, mesh: &mut Mesh) {
+        while let Some(command) = self.node_commands.awaiting_others.pop_front() {
+            if self.connection(command.token).is_none() {
+                continue;
+            }
+            self.node_commands.collecting += 1;
+            let number = self.node_commands.pending.insert(command) as u32;
+            // This core has its turn like the others: many may wait.
+            for core in 0..self.core_count() {
+                mesh.send(core, CoreMessage::Query(number, CoreQuery::Stats));
+            }
+            return;
+        }
+    }
+
+    fn complete_command(&mut self, command: PendingCommand) {
+        let PendingCommand { token, sequence, kind, collected, .. } = command;
+        let Collected { mut stats, prefixes, subscribers, refused, reassigned } = collected;
+        stats.sort_by_key(|(core, _)| *core);
+        let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
+        let answer = match kind {
+            Gather::Acknowledge(answer) => answer,
+            Gather::Settings(_) if refused => AdminAnswer::MemoryLimitUnreachable,
+            Gather::Settings(change) => self.change_settings(change),
+            Gather::Reassign => match reassigned {
+                Some(ReassignOutcome::Started) => AdminAnswer::Done,
+                Some(ReassignOutcome::BadClass) => AdminAnswer::ReassignBadClass,
+                Some(ReassignOutcome::Busy) => AdminAnswer::ReassignBusy,
+                Some(ReassignOutcome::Same) => AdminAnswer::ReassignSame,
+                Some(ReassignOutcome::NoSpare) | None => AdminAnswer::ReassignNoSpare,
+            },
+            Gather::Crawl { classes } => {
+                let items = cores.iter().map(|core| core.gauges.items).sum();
+                self.node.knobs().crawl(&classes, items)
+            }
+            Gather::Prefixes => {
+                let dump = prefixes.dump();
+                let write = |reply: &Reply<'_>, mut out: &mut dyn Output| {
+                    encode_stats_text(reply, &dump, &mut out);
+                };
+                return self.finish(token, sequence, &write);
+            }
+            Gather::Stats(topic) => {
+                return self.answer_stats(token, sequence, topic, &cores);
+            }
+            Gather::Info(sections, redis_cluster) => {
+                let mut answer = Vec::new();
+                with_snapshot(&self.node, self.now, &cores, |snapshot| {
+                    let snapshot = &Snapshot { redis_cluster, ..*snapshot };
+                    let text = crate::stats::info::render(Arguments(&sections), snapshot);
+                    DataWriter(&mut answer).bytes(text.as_bytes());
+                });
+                return self.answer_data(token, sequence, &answer);
+            }
+            Gather::ItemCount(database) => {
+                let mut answer = Vec::new();
+                let items = |core: &CoreStats| core.database_items[database.index()];
+                let items: u64 = cores.iter().map(items).sum();
+                DataWriter(&mut answer).integer(items as i64);
+                return self.answer_data(token, sequence, &answer);
+            }
+            Gather::Subscribers(names) => {
+                let answer = channel_queries::answer_subscribers(&names, &subscribers);
+                return self.answer_data(token, sequence, &answer);
+            }
+            Gather::List(_) | Gather::Walk(_) | Gather::Delivery(_) => {
+                unreachable!("they end with their last slice")
+            }
+        };
+        self.finish(token, sequence, &|reply, mut out| encode_admin(reply, answer, &mut out));
+    }
+
+    fn answer_stats(&mut self, token: Token, sequence: u32, topic: Topic, cores: &[CoreStats]) {
+        let (node, now) = (self.node.clone(), self.now);
+        with_snapshot(&node, now, cores, |snapshot| {
+            self.finish(token, sequence, &|reply, mut out| {
+                crate::stats::render(topic, snapshot, &mut |name, value| {
+                    let (name, value) = (name.to_string(), value.to_string());
+                    encode_stat(reply, name.as_bytes(), value.as_bytes(), &mut out);
+                });
+                encode_stats_end(reply, &mut out);
+            });
+        });
+    }
+
+    pub(super) fn answer_data(&mut self, token: Token, sequence: u32, data: &[u8]) {
+        self.finish(token, sequence, &|reply, mut out| {
+            if let ReplyForm::Resp(form) = reply.form {
+                encode_data(form, &Data(data), &mut out);
+            }
+        });
+    }
+
+    fn answer_topology(&mut self, token: Token, sequence: u32) {
+        let node = self.node.clone();
+        let (core, hash_seed) = (self.engine.config().core as u16, self.engine.config().hash_seed);
+        topology::tell(&node, core, hash_seed, |topology| {
+            self.finish(token, sequence, &|reply, mut out| {
+                if let ReplyForm::Compact(form) = reply.form {
+                    encode_topology(form, topology, &mut out);
+                }
+            });
+        });
+    }
+
+    /// Writes the answer of a node command and resumes the connection.
+    pub(super) fn finish(
+        &mut self,
+        token: Token,
+        sequence: u32,
+        write: &dyn Fn(&Reply<'_>, &mut dyn Output),
+    ) {
+        let now = self.now;
+        let write = |reply: &Reply<'_>, out: &mut dyn Output| {
+            if reply.form.is_answered() {
+                write(reply, out);
+            }
+        };
+        let Some(connection) = self.connection(token) else { return };
+        let Connection { session, out, .. } = connection;
+        session.pipeline.complete(sequence, Completion::Custom(&write), now, out);
+        if connection.input.end_command() {
+            // Its later input is processed in this turn, like that of other stalled connections.
+            self.list(token.index);
+        }
+        self.mark_dirty(token.index);
+    }
+}
+
+/// Gives `look` the node's statistics.
+fn with_snapshot(node: &Node, now: Instant, cores: &[CoreStats], look: impl FnOnce(&Snapshot<'_>)) {
+    let knobs = *node.knobs();
+    look(&Snapshot {
+        cluster: node.members().as_deref(),
+        now,
+        process: &process::stats(node.clock.uptime()),
+        config: &node.config,
+        knobs: &knobs,
+        verbosity: node.verbosity(),
+        flushed_at: node.flushed_at(),
+        certificate_expiry: node.certificate_expiry(),
+        cores,
+        connections: &[],
+        redis_cluster: false,
+    });
+}

@@ -1,0 +1,196 @@
+//! CLIENT LIST, CLIENT INFO and CLIENT KILL: connections of all cores, of any protocol.
+//!
+//! Each core is asked for a few connections at a time.
+
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::resp_queries::client_id;
+use super::walks::{Collected, Frame, Walk};
+use crate::server::connection::{Connection, Life};
+use crate::server::core_message::{ClientsQuery, CoreQuery, Slice};
+use crate::server::core_state::CoreState;
+use ringlane_protocol::Decoder;
+use ringlane_protocol::resp::{ClientAction, ClientFilter, ClientKind};
+use ringlane_types::data::DataWriter;
+use ringlane_types::users::DEFAULT_USER;
+
+/// Connections that a core looks at before it continues serving: their addresses are asked of the kernel.
+const CLIENTS_AT_ONCE: usize = 64;
+/// Slots of connections that it looks at for them, since few of many may be in use.
+const SLOTS_AT_ONCE: usize = 4096;
+
+/// CLIENT LIST or KILL.
+pub(super) struct ClientsWalk(ClientsQuery);
+
+impl ClientsWalk {
+    pub(super) fn new(action: ClientAction, filter: ClientFilter, asker: i64) -> Self {
+        Self(ClientsQuery { action, filter: Arc::new(filter), asker, from: 0 })
+    }
+}
+
+impl Walk for ClientsWalk {
+    fn query(&self, _: usize) -> CoreQuery {
+        CoreQuery::Clients(self.0.clone())
+    }
+
+    fn note(&mut self, slice: &mut Slice) {
+        self.0.from = slice.next.unwrap_or(0) as usize;
+    }
+
+    fn answer(&self, collected: &Collected, next: Option<u32>) -> Frame {
+        let mut bytes = Vec::new();
+        let mut answer = DataWriter(&mut bytes);
+        match self.0.action {
+            _ if next.is_some() => {
+                answer.error("ERR too many clients for one answer: use ID, ADDR or TYPE");
+            }
+            ClientAction::List => {
+                answer.begin_bytes(collected.bytes);
+                return Frame::Around(bytes, b"\r\n");
+            }
+            ClientAction::Kill => answer.integer(collected.count as i64),
+            ClientAction::KillAddress if collected.count == 0 => {
+                answer.error("ERR No such client");
+            }
+            ClientAction::KillAddress => answer.word("OK"),
+        }
+        Frame::Instead(bytes)
+    }
+}
+
+impl CoreState {
+    /// Describes or closes some of this core's connections.
+    pub(super) fn visit_clients(&mut self, query: &ClientsQuery) -> Slice {
+        let slots = self.connections.slots() as usize;
+        let end = slots.min(query.from + SLOTS_AT_ONCE);
+        let (mut lines, mut count, mut looked_at, mut next) = (String::new(), 0, 0, query.from);
+        while next < end && looked_at < CLIENTS_AT_ONCE {
+            let index = next as u32;
+            next += 1;
+            let Some(connection) = self.connections.get(index) else { continue };
+            let id = client_id(self.engine.config().core, connection.token);
+            if !query.filter.ids.is_empty() && !query.filter.ids.contains(&id) {
+                continue;
+            }
+            looked_at += 1;
+            let is_asker = id == query.asker;
+            if connection.life >= Life::Draining
+                || !self.is_meant(connection, is_asker, &query.filter)
+            {
+                continue;
+            }
+            count += 1;
+            match query.action {
+                ClientAction::List => self.describe_client(connection, &mut lines),
+                // It is told first.
+                _ if is_asker => self.connections.at(index).life.advance(Life::Draining),
+                _ => {
+                    self.connections.at(index).abort();
+                    self.mark_dirty(index);
+                }
+            }
+        }
+        let next = (next < slots).then_some(next as u64);
+        Slice { bytes: lines.into_bytes(), count, next }
+    }
+
+    /// CLIENT INFO.
+    pub(super) fn client_info(&self, index: u32) -> Vec<u8> {
+        let (mut line, mut answer) = (String::new(), Vec::new());
+        if let Some(connection) = self.connections.get(index) {
+            self.describe_client(connection, &mut line);
+        }
+        DataWriter(&mut answer).bytes(line.as_bytes());
+        answer
+    }
+
+    fn is_meant(&self, connection: &Connection, is_asker: bool, filter: &ClientFilter) -> bool {
+        let id = client_id(self.engine.config().core, connection.token);
+        let is_kind = |kind| match kind {
+            ClientKind::Normal => !self.is_subscriber(connection),
+            ClientKind::PubSub => self.is_subscriber(connection),
+            ClientKind::Server => false,
+        };
+        let age = connection.age_seconds(self.now);
+        let addresses = || self::addresses(connection);
+        let is_at = |wanted: &Option<Vec<u8>>, which: usize| {
+            wanted.as_ref().is_none_or(|wanted| addresses()[which].as_bytes() == &wanted[..])
+        };
+        !(is_asker && filter.skips_asker)
+            && (filter.ids.is_empty() || filter.ids.contains(&id))
+            && age >= filter.age_seconds_min
+            && filter.kind.is_none_or(is_kind)
+            && is_at(&filter.address, 0)
+            && is_at(&filter.listen_address, 1)
+    }
+
+    fn is_subscriber(&self, connection: &Connection) -> bool {
+        self.engine.subscriptions(&connection.session).iter().any(|count| *count > 0)
+    }
+
+    /// Writes a line about a connection, with Redis' names.
+    fn describe_client(&self, connection: &Connection, line: &mut String) {
+        let [address, listen_address] = addresses(connection);
+        let [channels, patterns, shard_channels] = self.engine.subscriptions(&connection.session);
+        let decoder = match &connection.session.decoder {
+            Decoder::Resp(decoder) => Some(decoder),
+            _ => None,
+        };
+        let about = decoder.map(|decoder| decoder.about()).unwrap_or_default();
+        let database = connection.session.decoder.database().number();
+        let user = connection.session.user().map_or(DEFAULT_USER, |user| &user.name);
+        let flags = match (self.is_subscriber(connection), address.starts_with('/')) {
+            (true, true) => "PU",
+            (true, false) => "P",
+            (false, true) => "U",
+            (false, false) => "N",
+        };
+        let _ = write!(
+            line,
+            "id={} addr={address} laddr={listen_address} fd={} name={} age={} idle={} flags={flags} \
+             db={database} sub={channels} psub={patterns} ssub={shard_channels} qbuf={} obl={} omem={} \
+             tot-mem={} events={}",
+            client_id(self.engine.config().core, connection.token),
+            connection.fd(),
+            String::from_utf8_lossy(&about.name),
+            connection.age_seconds(self.now),
+            self.now.since(connection.last_active).as_secs(),
+            connection.pending.len(),
+            connection.bytes_to_send(),
+            connection.out.bytes_held(),
+            size_of::<Connection>() + connection.bytes_held(),
+            if connection.has_output() { "rw" } else { "r" },
+        );
+        if let Some(decoder) = decoder {
+            let command =
+                decoder.last_command().map_or("NULL", |command| command.spec().command.name);
+            let _ = write!(
+                line,
+                " multi={} watch={} cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
+                decoder.collected_count().map_or(-1, i64::from),
+                decoder.watched_count(),
+                command.to_lowercase(),
+                user.escape_ascii(),
+                if decoder.is_version3() { 3 } else { 2 },
+                String::from_utf8_lossy(&about.library),
+                String::from_utf8_lossy(&about.library_version),
+            );
+        }
+        line.push('\n');
+    }
+}
+
+/// The address of the client, and the one to which it has connected, as Redis writes them.
+fn addresses(connection: &Connection) -> [String; 2] {
+    let socket = socket2::SockRef::from(connection.socket());
+    let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+    let local = socket.local_addr().ok();
+    if let Some(path) = local.as_ref().and_then(|address| address.as_pathname()) {
+        return [0; 2].map(|_| format!("{}:0", path.display()));
+    }
+    [socket.peer_addr().ok(), local].map(|address| {
+        address.and_then(|address| address.as_socket()).unwrap_or(unknown).to_string()
+    })
+}

@@ -1,0 +1,315 @@
+//! What a command for the whole node needs: an answer at once, or what the cores say to a query.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Gather;
+use super::channel_queries::ChannelsWalk;
+use super::clients::ClientsWalk;
+use super::keys::{KeysWalk, RandomKeyWalk};
+use super::resp_queries;
+use super::walks::Walk;
+use crate::server::core_message::{CoreQuery, ItemsQuery};
+use crate::server::core_state::CoreState;
+use crate::server::tls::Reload;
+use crate::stats::Topic;
+use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand, Classes};
+use ringlane_protocol::resp::{
+    ChannelQuery, ClientFilter, ConfigChange, PopQuery, RespCommand, RespQuery,
+};
+use ringlane_protocol::text::Dump;
+use ringlane_protocol::{Reply, ReplyForm};
+use ringlane_shard::ScanCursor;
+use ringlane_types::call::Function;
+use ringlane_types::data::DataWriter;
+use ringlane_types::key::{Database, Databases, KeyBuf};
+use ringlane_types::time::Instant;
+
+/// What a command needs before it can be answered.
+pub(super) enum CommandPlan {
+    /// Nothing: this is the answer.
+    Answer(AdminAnswer),
+    /// The topology, for HELLO.
+    Topology,
+    /// This data.
+    Data(Vec<u8>),
+    /// These bytes, which others get, too.
+    Shared(Arc<[u8]>),
+    /// Every core's reply to each of these queries.
+    Ask(Gather, &'static [fn() -> CoreQuery]),
+    /// Every core's reply to this command.
+    AskOne(Gather, CoreQuery),
+    /// A flush of these databases, which no transaction finds half done.
+    Flush(Databases, Instant),
+    /// That the keys of two databases change places.
+    Swap([Database; 2]),
+    /// A list of so many items at most.
+    ListItems(ItemsQuery, u32),
+    /// What this collects, beginning with this core.
+    Walk(Box<dyn Walk>, u32),
+    /// An element of one of these keys, for which the client waits until this time.
+    Pop(Function, Vec<KeyBuf>, Option<Instant>),
+    /// That the TLS files have been read again.
+    Reload(Reload),
+    /// A list of all connections.
+    ListConnections,
+    /// An answer a second later, for tests.
+    #[cfg(test)]
+    Later,
+    /// No answer: the connection closes and the node stops.
+    Stop,
+}
+
+impl CoreState {
+    pub(super) fn plan(&mut self, command: AdminCommand<'_>) -> CommandPlan {
+        let permissions = self.node.config.permissions;
+        match command {
+            AdminCommand::Hello => CommandPlan::Topology,
+            AdminCommand::Resp(_) | AdminCommand::LogIn { .. } => unreachable!("planned apart"),
+            AdminCommand::Stats { argument } => match Topic::parse(argument) {
+                None => CommandPlan::Answer(AdminAnswer::Unknown),
+                Some(topic) => self.plan_stats(topic),
+            },
+            AdminCommand::FlushAll { .. } if !permissions.flush => {
+                self.counters.cmd_flush += 1;
+                CommandPlan::Answer(AdminAnswer::FlushNotAllowed)
+            }
+            AdminCommand::FlushAll { databases, at } => {
+                self.counters.cmd_flush += 1;
+                self.node.set_flushed_at(at.max(self.now));
+                if self.engine.coordinator().is_none() {
+                    return CommandPlan::Flush(databases, at);
+                }
+                let query = CoreQuery::FlushAll(databases, at);
+                CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), query)
+            }
+            AdminCommand::Verbosity(level) => {
+                self.node.set_verbosity(level);
+                CommandPlan::Answer(AdminAnswer::Done)
+            }
+            AdminCommand::MemoryLimit { mebibytes } => {
+                let memory_bytes = Some(mebibytes.saturating_mul(1 << 20));
+                self.plan_change(ConfigChange { memory_bytes, ..ConfigChange::default() })
+            }
+            AdminCommand::Shutdown { .. } if !permissions.shutdown => {
+                CommandPlan::Answer(AdminAnswer::ShutdownNotEnabled)
+            }
+            AdminCommand::Shutdown { mode_is_known: false } => {
+                CommandPlan::Answer(AdminAnswer::ShutdownModeUnknown)
+            }
+            AdminCommand::Shutdown { mode_is_known: true } => CommandPlan::Stop,
+            AdminCommand::Dump { .. } if !self.node.knobs().crawler => {
+                CommandPlan::Answer(AdminAnswer::CrawlerDisabled)
+            }
+            AdminCommand::Dump { keys_only, .. } if !permissions.dump => {
+                CommandPlan::Answer(AdminAnswer::DumpNotAllowed { keys_only })
+            }
+            AdminCommand::Dump { keys_only, classes } => match Classes::parse(classes) {
+                None => CommandPlan::Answer(AdminAnswer::BadClass),
+                Some(classes) => {
+                    let dump = if keys_only { Dump::Requests } else { Dump::Metadata };
+                    CommandPlan::ListItems(items(dump, classes), u32::MAX)
+                }
+            },
+            AdminCommand::CacheDump { .. } if !permissions.dump => {
+                CommandPlan::Answer(AdminAnswer::CacheDumpNotAllowed)
+            }
+            AdminCommand::CacheDump { class, limit } => {
+                let limit = if limit == 0 { u32::MAX } else { limit };
+                CommandPlan::ListItems(items(Dump::Cache, Classes::only(class)), limit)
+            }
+            #[cfg(test)]
+            AdminCommand::Watch { names: b"later" } => CommandPlan::Later,
+            // There are no log lines per request, since their cost would be paid on every request.
+            AdminCommand::Watch { .. } => CommandPlan::Answer(AdminAnswer::WatchNotAllowed),
+            AdminCommand::ReassignPage { from, to } => {
+                CommandPlan::AskOne(Gather::Reassign, CoreQuery::ReassignPage(from, to))
+            }
+            AdminCommand::Crawl { classes } => CommandPlan::Ask(
+                Gather::Crawl { classes: classes.to_vec() },
+                &[|| CoreQuery::Stats],
+            ),
+            AdminCommand::ReloadCertificates => self.plan_reload(),
+            AdminCommand::Denied(_) => unreachable!("the engine has answered it"),
+            AdminCommand::SetKnob(knob) => CommandPlan::Answer(self.node.knobs().apply(knob)),
+        }
+    }
+
+    /// Plans the answer to a client that has just logged in.
+    pub(super) fn plan_welcome(&mut self, index: u32, reply: &Reply<'_>) -> CommandPlan {
+        match reply.form {
+            ReplyForm::Compact(_) => CommandPlan::Topology,
+            ReplyForm::Resp(form) if form.command == RespCommand::Hello => {
+                self.plan_query(RespQuery::Hello, index, reply)
+            }
+            _ => CommandPlan::Answer(AdminAnswer::LoggedIn),
+        }
+    }
+
+    fn tell_copies(&self) -> CommandPlan {
+        let cluster = self.node.config.cluster.as_ref();
+        let copies = cluster.map_or(1, |cluster| cluster.replication.write_quorum());
+        let mut answer = Vec::new();
+        DataWriter(&mut answer).integer(copies as i64 - 1);
+        CommandPlan::Data(answer)
+    }
+
+    fn plan_pop(&self, query: &PopQuery<'_>) -> CommandPlan {
+        if self.engine.coordinator().is_some() {
+            let mut answer = Vec::new();
+            DataWriter(&mut answer).error("ERR lists and sorted sets need a standalone node");
+            return CommandPlan::Data(answer);
+        }
+        let (function, keys, until) = self.kept_query(query);
+        CommandPlan::Pop(function, keys, until)
+    }
+
+    /// Plans a query of Redis' protocol by the connection in slot `index`.
+    pub(super) fn plan_query(
+        &mut self,
+        query: RespQuery<'_>,
+        index: u32,
+        reply: &Reply<'_>,
+    ) -> CommandPlan {
+        let core = self.engine.config().core;
+        let connection = self.connection_at(index);
+        let (token, listener) = (connection.token, connection.listener);
+        let redis_cluster = self.node.config.shows_redis_cluster(listener);
+        let version3 = matches!(reply.form, ReplyForm::Resp(form) if form.version3);
+        match query {
+            RespQuery::Hello => {
+                CommandPlan::Data(resp_queries::answer_hello(core, token, version3, redis_cluster))
+            }
+            RespQuery::KeySlot(key) => CommandPlan::Data(resp_queries::answer_slot(key)),
+            RespQuery::Cluster(query) => self.plan_cluster_query(query, index, version3),
+            RespQuery::ClientId => CommandPlan::Data(resp_queries::answer_client_id(core, token)),
+            RespQuery::ClientInfo => CommandPlan::Data(self.client_info(index)),
+            RespQuery::Clients(action, arguments) => {
+                let filter = ClientFilter::read(action, arguments).expect("checked by the decoder");
+                let asker = resp_queries::client_id(core, token);
+                CommandPlan::Walk(Box::new(ClientsWalk::new(action, filter, asker)), 0)
+            }
+            RespQuery::Config(patterns) => {
+                CommandPlan::Data(resp_queries::answer_config(&self.node, patterns))
+            }
+            RespQuery::Pause(millis) => {
+                let until = self.now.after(Duration::from_millis(millis.into()));
+                CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), CoreQuery::Pause(until))
+            }
+            RespQuery::SetConfig(change) => self.plan_change(change),
+            RespQuery::Pop(query) => self.plan_pop(&query),
+            RespQuery::SwapDatabases(databases) => match self.engine.coordinator() {
+                None => CommandPlan::Swap(databases),
+                Some(_) => {
+                    let mut answer = Vec::new();
+                    DataWriter(&mut answer).error("ERR SWAPDB needs a standalone node");
+                    CommandPlan::Data(answer)
+                }
+            },
+            RespQuery::Acl(query) => self.plan_acl(query, index),
+            RespQuery::WriteCopies => self.tell_copies(),
+            RespQuery::Info(sections) => {
+                let gather = Gather::Info(sections.0.to_vec(), redis_cluster);
+                CommandPlan::Ask(gather, &[|| CoreQuery::Stats])
+            }
+            RespQuery::Channels(ChannelQuery::Names(kind, pattern)) => {
+                CommandPlan::Walk(Box::new(ChannelsWalk::names(kind, pattern)), 0)
+            }
+            RespQuery::Channels(ChannelQuery::PatternCount) => {
+                CommandPlan::Walk(Box::new(ChannelsWalk::pattern_count()), 0)
+            }
+            RespQuery::Channels(ChannelQuery::Subscribers(kind, names)) => {
+                let names = names.0.to_vec();
+                let query = CoreQuery::Subscribers(kind, names.clone());
+                CommandPlan::AskOne(Gather::Subscribers(names), query)
+            }
+            RespQuery::Scan(..) | RespQuery::Keys(..) | RespQuery::RandomKey(_) => {
+                self.plan_key_walk(query, index)
+            }
+            RespQuery::ItemCount(database) => {
+                CommandPlan::Ask(Gather::ItemCount(database), &[|| CoreQuery::Stats])
+            }
+        }
+    }
+
+    /// Plans a walk over keys.
+    fn plan_key_walk(&mut self, query: RespQuery<'_>, index: u32) -> CommandPlan {
+        if !self.node.config.permissions.dump {
+            return CommandPlan::Answer(AdminAnswer::CacheDumpNotAllowed);
+        }
+        let slots = self.shown_slots(index);
+        match query {
+            RespQuery::Scan(database, scan) => {
+                let (walk, core) = KeysWalk::some(database, scan, slots);
+                CommandPlan::Walk(Box::new(walk), core)
+            }
+            RespQuery::Keys(database, pattern) => {
+                CommandPlan::Walk(Box::new(KeysWalk::all(database, pattern, slots)), 0)
+            }
+            RespQuery::RandomKey(database) => {
+                CommandPlan::Walk(Box::new(RandomKeyWalk::new(database)), 0)
+            }
+            _ => unreachable!("{query:?} is about something else"),
+        }
+    }
+
+    /// Plans to change settings. Memory comes first: it is the only one that a core can refuse.
+    fn plan_change(&mut self, change: ConfigChange) -> CommandPlan {
+        let possible = self.node.config.connections_max;
+        if change.connections_max.is_some_and(|wanted| wanted > possible) {
+            let mut answer = Vec::new();
+            DataWriter(&mut answer).error(&format!(
+                "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating \
+                 system is not able to handle the specified number of clients, try with {possible}"
+            ));
+            return CommandPlan::Data(answer);
+        }
+        match change.memory_bytes {
+            None => CommandPlan::Answer(self.change_settings(change)),
+            Some(bytes) => {
+                let share = bytes / u64::from(self.core_count());
+                CommandPlan::AskOne(Gather::Settings(change), CoreQuery::MemoryLimit(share))
+            }
+        }
+    }
+
+    /// Changes settings, for which there is memory.
+    pub(super) fn change_settings(&self, change: ConfigChange) -> AdminAnswer {
+        let mut knobs = self.node.knobs();
+        knobs.memory_bytes = change.memory_bytes.or(knobs.memory_bytes);
+        knobs.connections_max = change.connections_max.or(knobs.connections_max);
+        knobs.idle_timeout_seconds = change.idle_timeout_seconds.or(knobs.idle_timeout_seconds);
+        if let Some(events) = change.keyspace_events {
+            self.node.set_keyspace_events(events);
+        }
+        AdminAnswer::Done
+    }
+
+    fn plan_stats(&mut self, topic: Topic) -> CommandPlan {
+        let dump_allowed = self.node.config.permissions.dump;
+        match topic {
+            Topic::Reset => CommandPlan::Ask(
+                Gather::Acknowledge(AdminAnswer::StatsReset),
+                &[|| CoreQuery::ResetCounters],
+            ),
+            Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage if !dump_allowed => {
+                CommandPlan::Answer(AdminAnswer::DetailNotAllowed)
+            }
+            Topic::DetailUsage => CommandPlan::Answer(AdminAnswer::DetailUsage),
+            Topic::Detail(on) => {
+                self.node.knobs().detail = on;
+                CommandPlan::AskOne(
+                    Gather::Acknowledge(AdminAnswer::Done),
+                    CoreQuery::CountPrefixes(on),
+                )
+            }
+            Topic::DetailDump => CommandPlan::Ask(Gather::Prefixes, &[|| CoreQuery::Prefixes]),
+            Topic::Connections => CommandPlan::ListConnections,
+            _ => CommandPlan::Ask(Gather::Stats(topic), &[|| CoreQuery::Stats]),
+        }
+    }
+}
+
+fn items(dump: Dump, classes: Classes) -> ItemsQuery {
+    ItemsQuery { dump, classes, cursor: ScanCursor::default(), limit: 0 }
+}

@@ -1,0 +1,40 @@
+//! `refresh_certs`: another thread reads the files, and the client is told the outcome at the next heartbeat.
+
+use std::mem;
+
+use super::plan::CommandPlan;
+use crate::server::core_state::CoreState;
+use crate::server::net_ring::Token;
+use crate::server::tls::Reload;
+use ringlane_protocol::admin_command::AdminAnswer;
+use ringlane_protocol::encode_admin;
+
+impl CoreState {
+    pub(super) fn plan_reload(&self) -> CommandPlan {
+        match &self.node.tls {
+            Some(tls) => CommandPlan::Reload(tls.request_reload()),
+            None => CommandPlan::Answer(AdminAnswer::TlsNotEnabled),
+        }
+    }
+
+    /// Has a client wait for the end of `reload`.
+    pub(super) fn await_reload(&mut self, token: Token, sequence: u32, reload: Reload) {
+        self.connection_at(token.index).input.await_node();
+        self.node_commands.reloads.push((token, sequence, reload));
+    }
+
+    /// Answers those whose reload has ended, and forgets those who have left.
+    pub(in crate::server) fn answer_reloads(&mut self) {
+        let mut reloads = mem::take(&mut self.node_commands.reloads);
+        reloads.retain(|&(token, sequence, reload)| {
+            let answer = match self.node.tls.as_ref().and_then(|tls| tls.has_succeeded(reload)) {
+                None => return self.connection(token).is_some(),
+                Some(true) => AdminAnswer::Done,
+                Some(false) => AdminAnswer::CertificatesUnusable,
+            };
+            self.finish(token, sequence, &|reply, mut out| encode_admin(reply, answer, &mut out));
+            false
+        });
+        self.node_commands.reloads = reloads;
+    }
+}

@@ -1,0 +1,107 @@
+//! Commands of Redis' protocol about the node and the connection that are answered with data.
+
+use crate::server::core_message::ReplyTo;
+use crate::server::net_ring::Token;
+use crate::server::node::Node;
+use crate::stats::info::{REDIS_VERSION, eviction_name, mode_name};
+use ringlane_ring::slot_of;
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+use ringlane_types::glob::Pattern;
+
+/// The number of a connection: unique on its node, never 0.
+pub(super) fn client_id(core: u32, token: Token) -> i64 {
+    ReplyTo { token, sequence: 0 }.asker(core).number() as i64
+}
+
+/// CLIENT ID.
+pub(super) fn answer_client_id(core: u32, token: Token) -> Vec<u8> {
+    let mut answer = Vec::new();
+    DataWriter(&mut answer).integer(client_id(core, token));
+    answer
+}
+
+/// CLUSTER KEYSLOT.
+pub(super) fn answer_slot(key: &[u8]) -> Vec<u8> {
+    let mut answer = Vec::new();
+    DataWriter(&mut answer).integer(slot_of(key).into());
+    answer
+}
+
+/// HELLO.
+pub(super) fn answer_hello(
+    core: u32,
+    token: Token,
+    version3: bool,
+    redis_cluster: bool,
+) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut answer = DataWriter(&mut bytes);
+    answer.map(7);
+    for (name, text) in [
+        ("server", "redis"),
+        ("version", REDIS_VERSION),
+        ("mode", mode_name(redis_cluster)),
+        ("role", "master"),
+    ] {
+        answer.bytes(name.as_bytes());
+        answer.bytes(text.as_bytes());
+    }
+    answer.bytes(b"proto");
+    answer.integer(if version3 { 3 } else { 2 });
+    answer.bytes(b"id");
+    answer.integer(client_id(core, token));
+    answer.bytes(b"modules");
+    answer.list(0);
+    bytes
+}
+
+/// CONFIG GET: what Redis has too and is true here.
+pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
+    let config = &node.config;
+    let memory_bytes = node.knobs().memory_bytes.unwrap_or(config.memory_bytes);
+    let settings = [
+        ("appendonly", "no".to_owned()),
+        (
+            "client-output-buffer-limit",
+            format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", config.queues.subscriber_bytes_max),
+        ),
+        ("databases", config.limits().databases.to_string()),
+        ("latency-monitor-threshold", "0".to_owned()),
+        ("maxclients", node.connections_max().to_string()),
+        ("maxmemory", memory_bytes.to_string()),
+        ("maxmemory-policy", eviction_name(config.eviction).to_owned()),
+        ("notify-keyspace-events", node.keyspace_events().to_string()),
+        ("port", config.port.to_string()),
+        ("save", String::new()),
+        ("slowlog-log-slower-than", "-1".to_owned()),
+        ("timeout", node.idle_timeout().map_or(0, |timeout| timeout.as_secs()).to_string()),
+    ];
+    // They were checked when they were read.
+    let patterns = patterns.filter_map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
+    let patterns: Vec<Pattern> = patterns.collect();
+    let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
+    let found: Vec<_> = settings.iter().filter(|(name, _)| is_wanted(name)).collect();
+    let mut bytes = Vec::new();
+    let mut answer = DataWriter(&mut bytes);
+    answer.map(found.len());
+    for (name, value) in found {
+        answer.bytes(name.as_bytes());
+        answer.bytes(value.as_bytes());
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_have_different_numbers() {
+        let token = |index, generation| Token { index, generation };
+        let ids = [(0, token(0, 1)), (1, token(0, 1)), (0, token(1, 1)), (0, token(0, 2))];
+        let ids: std::collections::HashSet<_> =
+            ids.into_iter().map(|(core, token)| client_id(core, token)).collect();
+        assert!(ids.len() == 4 && ids.iter().all(|id| *id > 0));
+    }
+}

@@ -1,0 +1,237 @@
+//! Logins, the commands about users, and what becomes of connections when users change.
+//!
+//! A connection has the rights that its user had when it logged in, so no request looks at anything shared. When
+//! they change, or the user is removed, the connection is closed: what it has subscribed to, watches or waits
+//! for ends with it.
+
+use std::mem;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use log::Level;
+
+use super::plan::CommandPlan;
+use crate::server::audit::{AuditEvent, AuditLog};
+use crate::server::connection::{Life, List};
+use crate::server::core_state::CoreState;
+use crate::server::mesh::Mesh;
+use crate::server::net_ring::Token;
+use ringlane_engine::Denied;
+use ringlane_protocol::admin_command::AdminAnswer;
+use ringlane_protocol::resp::AclQuery;
+use ringlane_protocol::{Reply, ReplyForm, is_command};
+use ringlane_types::data::DataWriter;
+use ringlane_types::log_limiter::LogKind;
+use ringlane_types::users::{Attempt, Credentials, DEFAULT_USER, LoginRefusal, User};
+
+/// Longest list of users in bytes; a longer one is refused.
+const LIST_BYTES_MAX: usize = 64 << 10;
+const SUBSCRIBER_STAYS: &str = "-ERR a subscriber must RESET before it becomes another user\r\n";
+const NO_USERS: &str = "ERR this node has no users: start it with --auth-file";
+
+/// A core's part in logins.
+#[derive(Default)]
+pub(super) struct CoreLogins {
+    /// Those whose password is being verified, one per connection.
+    waiting: Vec<Login>,
+    /// How much news about users and passwords this core has seen.
+    news: u64,
+    /// The revision of the users that its connections were last compared with.
+    revision: u64,
+}
+
+struct Login {
+    token: Token,
+    attempt: Attempt,
+    source: Option<IpAddr>,
+    client_name: Option<Box<[u8]>>,
+    /// The form of its answer.
+    form: ReplyForm,
+}
+
+impl CoreState {
+    /// Lets a client in, if a user has these credentials. `None` if the client has to wait for the answer.
+    pub(super) fn plan_login(
+        &mut self,
+        index: u32,
+        credentials: &Credentials<'_>,
+        client_name: Option<&[u8]>,
+        form: ReplyForm,
+    ) -> Option<CommandPlan> {
+        // What one user has subscribed to or tracks must not outlive its rights under the name of another.
+        let session = &self.connection_at(index).session;
+        if session.has_subscribed()
+            && session.user().is_some_and(|user| *user.name != *credentials.user)
+        {
+            return Some(CommandPlan::Data(SUBSCRIBER_STAYS.into()));
+        }
+        // One that has gone would not hear whether it was right.
+        let (Ok(source), Some(mut logins)) = (self.client_address(index), self.node.logins())
+        else {
+            return Some(CommandPlan::Answer(AdminAnswer::LoginRefused));
+        };
+        let outcome = logins.check(credentials, source, self.now);
+        drop(logins);
+        let (token, attempt) = (self.connection_at(index).token, credentials.attempt());
+        let login = Login { token, attempt, source, client_name: client_name.map(Box::from), form };
+        let Some(outcome) = outcome else {
+            self.node.verification_wanted.notify_one();
+            self.connection_at(index).input.await_node();
+            self.node_commands.logins.waiting.push(login);
+            return None;
+        };
+        Some(self.end_login(&login, outcome))
+    }
+
+    fn end_login(
+        &mut self,
+        login: &Login,
+        outcome: Result<Arc<User>, LoginRefusal>,
+    ) -> CommandPlan {
+        self.counters.auth_cmds += 1;
+        let why = match outcome {
+            Ok(user) => {
+                let connection = self.connection_at(login.token.index);
+                connection.session.admit(user, login.form, login.client_name.as_deref());
+                connection.lists.leave(List::LoggedOut);
+                return self.plan_welcome(login.token.index, &Reply::plain(login.form));
+            }
+            Err(LoginRefusal::Wrong) => "wrong user or password",
+            Err(LoginRefusal::TooMany) => "too many different wrong passwords within a minute",
+            Err(LoginRefusal::Busy) => "too many passwords wait to be verified",
+        };
+        self.counters.auth_errors += 1;
+        // Only the name of a user is kept: somebody may have put the password in its place.
+        let name = &login.attempt.user;
+        let is_known = self.node.logins().is_some_and(|it| it.users().named(name).is_some());
+        let user = if is_known { name.clone() } else { Box::default() };
+        self.node.audit().note(AuditEvent { reason: "auth", command: "AUTH", user }, 1, self.now);
+        let whence = login.source.map_or("the unix socket".to_owned(), |source| source.to_string());
+        let line = format_args!("refused a login from {whence}: {why}");
+        self.node.log(Level::Warn, LogKind::Login, login.source, line);
+        CommandPlan::Answer(AdminAnswer::LoginRefused)
+    }
+
+    /// Acts on what other threads have found out about users and passwords since the last turn.
+    #[inline]
+    pub(in crate::server) fn follow_users(&mut self, mesh: &mut Mesh) {
+        let news = self.node.user_news();
+        if mem::replace(&mut self.node_commands.logins.news, news) != news {
+            self.close_revoked();
+            self.answer_verified(mesh);
+        }
+    }
+
+    #[cold]
+    fn close_revoked(&mut self) {
+        let Some(logins) = self.node.logins() else { return };
+        let revision = logins.revision();
+        if mem::replace(&mut self.node_commands.logins.revision, revision) == revision {
+            return;
+        }
+        let is_current =
+            |user: &User| logins.users().named(&user.name).is_some_and(|it| **it == *user);
+        for index in 0..self.connections.slots() {
+            if let Some(connection) = self.connections.get_mut(index)
+                && !connection.session.user().is_none_or(is_current)
+            {
+                connection.abort();
+                self.agenda.mark_dirty(connection);
+            }
+        }
+    }
+
+    #[cold]
+    fn answer_verified(&mut self, mesh: &mut Mesh) {
+        for login in mem::take(&mut self.node_commands.logins.waiting) {
+            if self.connection(login.token).is_none_or(|it| it.life == Life::Aborted) {
+                continue;
+            }
+            let outcome = self.node.logins().and_then(|logins| logins.outcome(&login.attempt));
+            match outcome.map(|outcome| self.end_login(&login, outcome)) {
+                Some(plan) => {
+                    self.carry_out(login.token.index, plan, &Reply::plain(login.form), mesh)
+                }
+                None => self.node_commands.logins.waiting.push(login),
+            }
+        }
+    }
+
+    /// Counts and logs the requests that this turn has refused.
+    pub(in crate::server) fn audit_denials(&mut self) {
+        self.counters.access_denials += mem::take(&mut self.engine.denials.count);
+        for (Denied { user, command, denial }, count) in self.engine.denials.kept.drain(..) {
+            let (name, reason) = (user.name.escape_ascii(), denial.name());
+            let line = format_args!("refused {command} of user {name}: no right to the {reason}");
+            self.node.log(Level::Warn, LogKind::Denial, &user.name, line);
+            let event = AuditEvent { reason, command, user: user.name.clone() };
+            self.node.audit().note(event, count, self.now);
+        }
+    }
+
+    /// Plans a subcommand of ACL.
+    pub(super) fn plan_acl(&mut self, query: AclQuery<'_>, index: u32) -> CommandPlan {
+        let mut answer = Vec::new();
+        if let Err(error) = self.answer_acl(query, index, &mut DataWriter(&mut answer)) {
+            answer.clear();
+            DataWriter(&mut answer).error(&error);
+        }
+        CommandPlan::Data(answer)
+    }
+
+    fn answer_acl(
+        &mut self,
+        query: AclQuery<'_>,
+        index: u32,
+        answer: &mut DataWriter<'_>,
+    ) -> Result<(), String> {
+        self.audit_denials();
+        let logins = || self.node.logins().ok_or(NO_USERS);
+        match query {
+            AclQuery::WhoAmI => {
+                let user = self.connections.at(index).session.user();
+                answer.bytes(user.map_or(DEFAULT_USER, |user| &user.name));
+            }
+            AclQuery::Names => list(logins()?.users().names(), answer)?,
+            AclQuery::Rules => list(logins()?.users().descriptions(), answer)?,
+            AclQuery::Set(name, rules) => {
+                logins()?.change(|users| users.set(name, rules, is_command))?;
+                self.note_user_changed(name);
+                answer.word("OK");
+            }
+            AclQuery::Delete(names) => {
+                let removed: Vec<&[u8]> =
+                    logins()?.change(|users| names.filter(|name| users.remove(name)).collect());
+                removed.iter().for_each(|name| self.note_user_changed(name));
+                answer.integer(removed.len() as i64);
+            }
+            AclQuery::Log(entries) => self.node.audit().write(entries, self.now, answer),
+            AclQuery::ResetLog => {
+                *self.node.audit() = AuditLog::default();
+                answer.word("OK");
+            }
+        }
+        Ok(())
+    }
+
+    fn note_user_changed(&self, name: &[u8]) {
+        let shown = name.escape_ascii();
+        let line = format_args!("a client has changed user {shown}, until the file is read again");
+        self.node.log(Level::Warn, LogKind::Users, name, line);
+        self.node.announce_user_news();
+    }
+}
+
+fn list(
+    entries: impl ExactSizeIterator<Item = impl AsRef<[u8]>>,
+    answer: &mut DataWriter<'_>,
+) -> Result<(), &'static str> {
+    answer.list(entries.len());
+    for entry in entries {
+        answer.bytes(entry.as_ref());
+        if answer.0.len() > LIST_BYTES_MAX {
+            return Err("ERR too many users to be listed: look into their file");
+        }
+    }
+    Ok(())
+}

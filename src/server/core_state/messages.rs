@@ -1,0 +1,164 @@
+//! Messages of channels on their way between cores, and to the subscribers of this one.
+//!
+//! The engine knows who has subscribed and what waits for whom; here its messages are carried, and
+//! those who read too slowly are closed.
+
+use std::collections::VecDeque;
+
+use log::Level;
+
+use super::CoreState;
+use crate::server::connection::Life;
+use crate::server::core_message::{CoreMessage, ReplyTo};
+use crate::server::mesh::Mesh;
+use ringlane_engine::MESSAGES_PER_REQUEST;
+use ringlane_pubsub::slot_of;
+use ringlane_types::channel::Publication;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::log_limiter::LogKind;
+use ringlane_types::request::Response;
+
+/// Messages queued for subscribers per turn because of publications of other cores. The rest of those
+/// waits for the next turn.
+const QUEUED_PER_TURN: u32 = 4096;
+/// Connections per turn whose messages are written to their output, and bytes of those messages: more
+/// could not be sent in a turn either.
+const DELIVERIES_PER_TURN: usize = 2048;
+const DELIVERED_BYTES: usize = 256 << 10;
+/// Publications that may wait for their turn. Clients of this node leave only so many unanswered; those of
+/// other nodes do not wait, and what is beyond is dropped.
+const PUBLICATIONS_MAX: usize = 64 << 10;
+
+/// Publications of other cores that are still to be queued here, and who is told the number of their
+/// subscribers: nobody if they come from another node.
+pub(super) type Publications = VecDeque<(Option<(u32, ReplyTo)>, Publication)>;
+
+impl CoreState {
+    /// Queues messages that other cores have published, and writes what waits for this core's
+    /// subscribers to their outputs. True if there is more to do.
+    #[inline]
+    pub(in crate::server) fn deliver_messages(&mut self, mesh: &mut Mesh) -> bool {
+        for publication in self.engine.take_publications() {
+            self.spread(publication, mesh);
+        }
+        if self.engine.pubsub.is_idle() && self.publications.is_empty() && self.changes.is_empty() {
+            return false;
+        }
+        self.carry_messages(mesh)
+    }
+
+    /// Hands a message from another node to all cores that may have subscribers.
+    #[cold]
+    fn spread(&mut self, publication: Publication, mesh: &mut Mesh) {
+        let slot = slot_of(publication.channel());
+        let here = self.engine.config().core;
+        for core in (0..self.core_count()).filter(|core| *core != here) {
+            if mesh.may_subscribe(core, slot) {
+                mesh.publish_to(core, None, publication.clone());
+            }
+        }
+        self.receive_publication(None, publication);
+    }
+
+    fn receive_publication(&mut self, asker: Option<(u32, ReplyTo)>, publication: Publication) {
+        if asker.is_none() && self.publications.len() >= PUBLICATIONS_MAX {
+            self.engine.pubsub.counters.messages_dropped += 1;
+        } else {
+            self.publications.push_back((asker, publication));
+        }
+    }
+
+    #[cold]
+    fn carry_messages(&mut self, mesh: &mut Mesh) -> bool {
+        // Before a subscription is confirmed.
+        while let Some((slot, is_wanted)) = self.engine.pubsub.next_change() {
+            mesh.note_interest(slot, is_wanted);
+        }
+        let mut queued = 0;
+        while queued < QUEUED_PER_TURN
+            && let Some((asker, publication)) = self.publications.pop_front()
+        {
+            let Publication { kind, .. } = publication;
+            let (channel, message) = (publication.channel(), publication.message());
+            let receivers = self.engine.pubsub.publish(kind, channel, message);
+            queued += 1 + receivers + MESSAGES_PER_REQUEST * self.engine.pubsub.pattern_requests();
+            if let Some((from, to)) = asker {
+                mesh.tell_receivers(from, to, receivers);
+            }
+        }
+        self.tell_of_keys(QUEUED_PER_TURN.saturating_sub(queued), mesh);
+        self.engine.pubsub.bound_waiting();
+        let (mut deliveries, mut bytes) = (0, 0);
+        while deliveries < DELIVERIES_PER_TURN
+            && bytes < DELIVERED_BYTES
+            && let Some(index) = self.engine.pubsub.next_due()
+        {
+            deliveries += 1;
+            bytes += self.deliver(index);
+        }
+        while let Some(index) = self.engine.pubsub.next_ended() {
+            self.connection_at(index).abort();
+            self.mark_dirty(index);
+            self.node.log(
+                Level::Warn,
+                LogKind::Subscriber,
+                index,
+                format_args!("closed a subscriber that read its messages too slowly"),
+            );
+        }
+        let more = self.engine.pubsub.maintain();
+        more || self.engine.pubsub.has_due()
+            || !self.publications.is_empty()
+            || !self.changes.is_empty()
+    }
+
+    /// Writes messages that wait for a connection to its output, as far as there is room. Returns their
+    /// bytes.
+    fn deliver(&mut self, index: u32) -> usize {
+        let connection = self.connections.at(index);
+        // One that is about to end would never have sent all that is due.
+        if connection.life != Life::Open {
+            return 0;
+        }
+        connection.out.ensure_buffer(&mut self.spare_outputs);
+        let before = connection.out.bytes_to_send();
+        self.engine.deliver(&mut connection.session, &mut connection.out);
+        let bytes = connection.out.bytes_to_send() - before;
+        self.mark_dirty(index);
+        bytes
+    }
+
+    /// Continues with what waits for a connection, after a send or an answer has made room.
+    #[inline]
+    pub(super) fn deliver_rest(&mut self, index: u32) {
+        if self.connections.get(index).is_some_and(|connection| connection.session.has_messages) {
+            self.deliver(index);
+        }
+    }
+
+    /// Completes a PUBLISH by the number of subscribers that another core has.
+    pub(super) fn count_receivers(&mut self, to: ReplyTo, receivers: u32) {
+        let mut count = Vec::new();
+        DataWriter(&mut count).integer(receivers.into());
+        self.complete(to, &Response::Data(Data(&count)));
+    }
+
+    /// Takes what another core has sent.
+    pub(in crate::server) fn take_publications(&mut self, from: u32, message: CoreMessage) {
+        match message {
+            CoreMessage::Publications(publications) => {
+                for (to, publication) in publications {
+                    self.receive_publication(to.map(|to| (from, to)), publication);
+                }
+            }
+            CoreMessage::Receivers(counts) => {
+                counts.into_iter().for_each(|(to, count)| self.count_receivers(to, count));
+            }
+            CoreMessage::Changes(keys) => self.take_changed_keys(keys),
+            CoreMessage::Flushed => {
+                self.engine.pubsub.invalidate_all();
+            }
+            _ => unreachable!("handled by the worker"),
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! What clients are told of changed keys: those that keep values, and those that have subscribed to changes.
+//!
+//! Each core notes what changes in its shard and tells the cores whose clients want to know. Who keeps a value
+//! may be told too much, so a core that cannot keep up tells that everything has changed. Subscribers are to
+//! hear of each change: until they have, requests of all clients wait, as they do in Redis while it writes its
+//! notifications. Should any be lost all the same, those who listen are closed.
+
+use std::fmt::Write;
+
+use log::Level;
+
+use super::CoreState;
+use crate::config::notifications::Notifications;
+use crate::server::core_message::CoreMessage;
+use crate::server::mesh::Mesh;
+use ringlane_pubsub::{BEHIND_SLOT, ChangedKey, ChangedKeys, PubSub};
+use ringlane_shard::ShardChange;
+use ringlane_types::channel::ChannelKind;
+use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::key_event::{KeyChange, KeyEvent, KeyspaceEvents};
+use ringlane_types::log_limiter::LogKind;
+
+/// Lists of changed keys that may wait for their turn, per core. With more, all keys are taken to have changed.
+const LISTS_MAX: usize = 32;
+/// Lists from which on requests of clients wait, if somebody listens.
+const LISTS_BEHIND: usize = 4;
+
+impl CoreState {
+    /// Follows the shard's changes while a client of any core is told of them. Done before requests are read,
+    /// because their clients may know that somebody listens.
+    #[inline]
+    pub(in crate::server) fn follow_changes(&mut self, mesh: &Mesh) {
+        let events = self.node.tells_events();
+        self.engine.tells_events = events;
+        let is_wanted = self.engine.pubsub.trackers() > 0 || mesh.want_changes(events);
+        if is_wanted != self.engine.shard.is_followed() {
+            self.engine.shard.follow_changes(is_wanted);
+        }
+        self.is_held_back = is_wanted && events && mesh.is_behind();
+        if self.is_held_back {
+            self.turn_left = i32::MIN / 2;
+        }
+    }
+
+    /// Whether requests wait for subscribers to be told of changes.
+    #[inline]
+    pub(in crate::server) fn is_held_back(&self) -> bool {
+        self.is_held_back
+    }
+
+    /// Has the clients of all cores be told what has changed here.
+    #[inline]
+    pub(in crate::server) fn tell_changes(&mut self, mesh: &mut Mesh) {
+        if self.engine.shard.is_followed() {
+            self.spread_changes(mesh);
+        }
+    }
+
+    #[cold]
+    fn spread_changes(&mut self, mesh: &mut Mesh) {
+        let (here, events) = (self.engine.config().core, self.engine.tells_events);
+        let cores: Vec<u32> = (0..self.core_count())
+            .filter(|core| *core == here || mesh.wants_changes(*core, events))
+            .collect();
+        let databases = *self.engine.databases();
+        let mut flushed = Databases::NONE;
+        self.engine.shard.take_changes(self.now, |shown| match shown {
+            ShardChange::Record { key, author, change, .. } => {
+                let key = Key { database: databases.shown(key.database), ..key };
+                let changed = ChangedKey { key, author, change };
+                cores.iter().for_each(|core| mesh.tell_change(*core, &changed));
+            }
+            ShardChange::Unknown => cores.iter().for_each(|core| mesh.tell_all_changed(*core)),
+            ShardChange::Flush { databases: gone, .. } => {
+                flushed = gone.iter().map(|it| databases.shown(it)).fold(flushed, Databases::with);
+            }
+        });
+        // The first core is flushed last. Until then clients can read old values there, whatever their own cores
+        // have told them.
+        if flushed != Databases::NONE && here == 0 {
+            cores.iter().for_each(|core| mesh.send(*core, CoreMessage::Flushed));
+        }
+        if flushed != Databases::NONE
+            && let Some(channel) = &self.node.config.notifications.change_channel
+        {
+            for database in flushed.iter() {
+                let message = in_json(None, "flush", database, self.now.as_millis());
+                self.engine.pubsub.publish(
+                    ChannelKind::Channel,
+                    channel.as_bytes(),
+                    message.as_bytes(),
+                );
+            }
+        }
+    }
+
+    /// Takes keys that have changed, of which clients are to be told.
+    pub(super) fn take_changed_keys(&mut self, mut keys: ChangedKeys) {
+        if self.changes.len() >= LISTS_MAX * self.core_count() as usize {
+            self.changes.clear();
+            keys.push_all();
+        }
+        self.changes.push_back(keys);
+    }
+
+    /// Tells clients of changed keys, for as long as `budget` requests take.
+    pub(super) fn tell_of_keys(&mut self, budget: u32, mesh: &Mesh) {
+        let (node, mut told) = (self.node.clone(), 0);
+        let announcer = Announcer {
+            settings: &node.config.notifications,
+            events: node.keyspace_events(),
+            millis: self.now.as_millis(),
+        };
+        let (pubsub, has_events) = (&mut self.engine.pubsub, self.engine.tells_events);
+        while told < budget
+            && let Some(keys) = self.changes.front_mut()
+        {
+            if keys.take_all() {
+                told += pubsub.invalidate_all();
+                if has_events {
+                    pubsub.end_listeners();
+                    let kind = LogKind::Subscriber;
+                    let line =
+                        format_args!("closed those who listen to changes, as some were lost");
+                    node.log(Level::Warn, kind, "changes", line);
+                }
+            }
+            let Some(ChangedKey { key, author, change }) = keys.next_key() else {
+                self.changes.pop_front();
+                continue;
+            };
+            told += pubsub.invalidate(key.bytes, author);
+            if has_events && let Some(change) = change {
+                told += announcer.announce(key, change, pubsub);
+            }
+        }
+        let is_behind = has_events && self.changes.len() >= LISTS_BEHIND;
+        if is_behind != self.is_behind {
+            self.is_behind = is_behind;
+            mesh.note_interest(BEHIND_SLOT, is_behind);
+        }
+    }
+}
+
+/// What is told to subscribers.
+struct Announcer<'s> {
+    settings: &'s Notifications,
+    events: KeyspaceEvents,
+    millis: u64,
+}
+
+impl Announcer<'_> {
+    /// Publishes a change to the subscribers of this core. Returns for how many requests that counts.
+    fn announce(&self, key: Key<'_>, change: KeyChange, pubsub: &mut PubSub) -> u32 {
+        let mut told = 0;
+        let mut publish = |channel: &[u8], message: &[u8]| {
+            let receivers = pubsub.publish(ChannelKind::Channel, channel, message);
+            told += 1 + receivers + pubsub.pattern_requests();
+        };
+        let database = key.database.number();
+        if let Some(channel) = &self.settings.change_channel {
+            let message = in_json(Some(&key), action(change.event), key.database, self.millis);
+            publish(channel.as_bytes(), message.as_bytes());
+        }
+        for event in change.events().filter(|event| self.events.contain(*event)) {
+            if self.events.are_by_key() {
+                let mut channel = format!("__keyspace@{database}__:").into_bytes();
+                channel.extend_from_slice(&key);
+                publish(&channel, event.name().as_bytes());
+            }
+            if self.events.are_by_event() {
+                let channel = format!("__keyevent@{database}__:{}", event.name());
+                publish(channel.as_bytes(), &key);
+            }
+        }
+        told
+    }
+}
+
+/// What the channel for changes calls an event.
+fn action(event: KeyEvent) -> &'static str {
+    match event {
+        KeyEvent::Deleted | KeyEvent::RenameFrom | KeyEvent::MoveFrom => "delete",
+        KeyEvent::Expire | KeyEvent::Persist => "touch",
+        KeyEvent::Expired => "expire",
+        KeyEvent::Evicted => "evict",
+        _ => "set",
+    }
+}
+
+/// What has become of a key, or of all keys of a database, in JSON. In a key that is not text, other bytes are
+/// shown as U+FFFD.
+fn in_json(key: Option<&[u8]>, action: &str, database: Database, millis: u64) -> String {
+    let mut text = String::from("{\"key\":");
+    match key {
+        None => text += "null",
+        Some(key) => {
+            text.push('"');
+            for letter in String::from_utf8_lossy(key).chars() {
+                match letter {
+                    '"' | '\\' => text.extend(['\\', letter]),
+                    '\0'..='\x1f' => {
+                        let _ = write!(text, "\\u{:04x}", u32::from(letter));
+                    }
+                    _ => text.push(letter),
+                }
+            }
+            text.push('"');
+        }
+    }
+    let database = database.number();
+    let _ =
+        write!(text, ",\"action\":\"{action}\",\"database\":{database},\"timestamp\":{millis}}}");
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_any_bytes_are_valid_json() {
+        let json = |key| in_json(key, "set", Database::FIRST, 7);
+        let rest = ",\"action\":\"set\",\"database\":0,\"timestamp\":7}";
+        assert_eq!(json(Some(b"a\"b\\c\n")), format!("{{\"key\":\"a\\\"b\\\\c\\u000a\"{rest}"));
+        assert_eq!(json(Some(b"\xff")), format!("{{\"key\":\"\u{fffd}\"{rest}"));
+        assert_eq!(json(None), format!("{{\"key\":null{rest}"));
+    }
+}

@@ -1,0 +1,168 @@
+//! Selects the connections to close when connection memory is used up and others need some.
+//!
+//! A slow client holds the data being sent to it for an unknown time. As long as there is memory
+//! for all, that is fine. When there is not, connections that hold some but make hardly any progress
+//! are closed, longest stalled first, until there is a little room again. Hardly any: in a second, less
+//! than would have them done within ten.
+
+use std::collections::HashMap;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use super::CoreState;
+use crate::server::connection::{Connection, List};
+use crate::server::process;
+use ringlane_types::time::Instant;
+
+/// A connection without progress for this long while others wait is closed.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// Maximum connections checked for progress at a time: each costs a system call.
+const LOOKS_MAX: usize = 512;
+/// Maximum connections closed at a time.
+const CLOSED_MAX: usize = 256;
+/// In how many seconds a connection must be able to finish at its pace.
+const SECONDS_MAX: u64 = 10;
+/// For so long after a request for memory was denied others may be closed for it: some requests are refused
+/// instead of waiting, and made again.
+const WANTED_FOR: Duration = Duration::from_secs(3);
+/// Minimum interval between log lines.
+const LOGGED_EVERY: Duration = Duration::from_secs(10);
+
+/// Observed progress of the connections that hold memory, while others need some.
+#[derive(Default)]
+pub(super) struct Watches {
+    seen: HashMap<u32, Seen>,
+    /// When others last needed some.
+    wanted: Instant,
+    /// Where the next check starts.
+    from: u32,
+    /// Connections closed since the last log line, and its time.
+    unlogged: u64,
+    logged: Instant,
+}
+
+/// A connection's progress, and since when.
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    generation: u32,
+    progress: Progress,
+    since: Instant,
+}
+
+/// Changes with any progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Progress {
+    /// Completed sends.
+    sends: u8,
+    /// Bytes that have moved, as counted by the kernel.
+    moved: u64,
+}
+
+impl CoreState {
+    /// Closes connections that hold memory and have stalled, if others need some.
+    pub(in crate::server) fn close_stalled(&mut self) {
+        if self.is_paused() {
+            return self.watches.seen.clear();
+        }
+        let is_wanted = self.memory.take_wanted() || self.has_waiting();
+        if is_wanted {
+            self.watches.wanted = self.now;
+        } else if self.now.since(self.watches.wanted) > WANTED_FOR {
+            if !self.watches.seen.is_empty() {
+                self.watches.seen.clear();
+            }
+            return;
+        }
+        let mut stalled = self.look_for_stalled();
+        // All others wait for those that may exceed the share.
+        let privileged = self.memory.privileged();
+        stalled.sort_unstable_by_key(|&(since, index)| {
+            (!privileged.contains(&Some(index)), since, index)
+        });
+        // Whoever waits does so for at least one of them.
+        let shortage = self.memory.shortage().max(usize::from(is_wanted));
+        let mut freed = 0;
+        for &(_, index) in stalled.iter().take(CLOSED_MAX) {
+            if freed >= shortage {
+                break;
+            }
+            let connection = self.connection_at(index);
+            connection.abort();
+            freed += connection.charge.total();
+            self.watches.seen.remove(&index);
+            self.counters.stalled_kicks += 1;
+            self.watches.unlogged += 1;
+            self.mark_dirty(index);
+        }
+        let Watches { unlogged, logged, .. } = &mut self.watches;
+        if *unlogged > 0 && self.now.since(*logged) >= LOGGED_EVERY {
+            log::warn!(
+                "connection memory is used up: closed {unlogged} connections that held some and \
+                 moved nothing for a second (--connection-memory raises it)"
+            );
+            (*unlogged, *logged) = (0, self.now);
+        }
+    }
+
+    /// The stalled connections with the time since when, as far as one check reaches.
+    fn look_for_stalled(&mut self) -> Vec<(Instant, u32)> {
+        let Self { connections, watches, now, .. } = self;
+        let mut stalled = Vec::new();
+        let slots = connections.slots();
+        let (mut looks, mut next) = (0, watches.from.min(slots));
+        for _ in 0..slots {
+            let index = if next < slots { next } else { 0 };
+            next = index + 1;
+            let connection = connections.get(index);
+            let Some((connection, progress)) = connection.and_then(|it| Some((it, progress(it)?)))
+            else {
+                watches.seen.remove(&index);
+                continue;
+            };
+            let generation = connection.token.generation;
+            let fresh = Seen { generation, progress, since: *now };
+            let seen = watches.seen.entry(index).or_insert(fresh);
+            let elapsed = now.since(seen.since);
+            let moved = progress.moved.saturating_sub(seen.progress.moved);
+            let least = connection.charge.total() as u64 * elapsed.as_secs() / SECONDS_MAX;
+            if (seen.generation, seen.progress.sends) != (generation, progress.sends) {
+                *seen = fresh;
+            } else if elapsed >= STALLED_AFTER {
+                if moved > least {
+                    *seen = fresh;
+                } else {
+                    stalled.push((seen.since, index));
+                }
+            }
+            looks += 1;
+            if looks == LOOKS_MAX {
+                break;
+            }
+        }
+        watches.from = next;
+        stalled
+    }
+}
+
+/// The client's progress, if the client has to act next and the connection holds memory meanwhile.
+fn progress(connection: &Connection) -> Option<Progress> {
+    let is_incomplete = !connection.pending.is_empty()
+        || connection.session.transaction_bytes() > 0
+        || connection.transport.unread_bytes() > 0;
+    let receives =
+        connection.session.is_receiving_value() || (is_incomplete && !connection.is_stalled());
+    // Values sent from their items take none of it.
+    let holds = connection.charge.total() > 0;
+    let waits_for_us = connection.lists.contains(List::AwaitingUploadRoom);
+    if waits_for_us
+        || connection.is_aborted()
+        || !holds
+        || !(connection.out.is_sending() || receives)
+    {
+        return None;
+    }
+    let moved = process::bytes_moved(connection.socket().as_fd());
+    let is_sending = connection.out.is_sending();
+    let moved = moved.map(|moved| if is_sending { moved.acked } else { moved.received });
+    Some(Progress { sends: connection.out.sends(), moved: moved.unwrap_or(0) })
+}

@@ -1,0 +1,83 @@
+//! The statistics of a core.
+
+use super::CoreState;
+use crate::stats::{CoreClusterStats, CoreStats, LinkCounters};
+use ringlane_types::key::Database;
+
+/// What a core's statistics say of its links and its net ring, which they cannot reach.
+#[derive(Default)]
+pub(in crate::server) struct EdgeStats {
+    /// Bytes held by links to other nodes.
+    pub(in crate::server) link_bytes: usize,
+    pub(in crate::server) link_counters: LinkCounters,
+    /// Completions that the net ring has ignored.
+    pub(in crate::server) stale_completions: u64,
+}
+
+impl CoreState {
+    /// This core's statistics.
+    pub(super) fn stats(&self) -> CoreStats {
+        let shard = &self.engine.shard;
+        let queues = &self.node.config.queues;
+        let traffic = self.engine.traffic;
+        let busy = self.poll_policy.busy();
+        let (connection_bytes, connection_bytes_peak) = self.memory.usage();
+        let buffer_bytes =
+            u64::from(queues.receive_buffers) * u64::from(queues.receive_buffer_bytes);
+        CoreStats {
+            counters: shard.counters().clone(),
+            connections: self.counters.clone(),
+            commands: self.engine.commands.clone(),
+            messages: self.engine.pubsub.counters.clone(),
+            subscribers: self.engine.pubsub.subscribers() as u64,
+            trackers: self.engine.pubsub.trackers() as u64,
+            tracked_keys: self.engine.pubsub.tracked_keys() as u64,
+            gauges: shard.gauges(),
+            database_items: self.database_items(),
+            classes: shard.class_stats(self.now),
+            curr_connections: u64::from(self.connections.count()),
+            connection_bytes: connection_bytes as u64,
+            connection_bytes_peak: connection_bytes_peak as u64,
+            receive_buffers: u64::from(queues.receive_buffers),
+            receive_buffer_bytes: buffer_bytes,
+            receive_buffer_bytes_free: buffer_bytes,
+            local_requests: traffic.taken - traffic.forwarded,
+            forwarded_requests: traffic.forwarded,
+            served_requests: traffic.served,
+            busy,
+            longest_turn: self.poll_policy.longest_turn,
+            stale_completions: self.edge_stats.stale_completions,
+            idle: self.node.clock.uptime().saturating_sub(busy),
+            asked_keys: self.engine.asked_keys.list(self.now),
+            cluster: self.cluster_stats(),
+        }
+    }
+
+    /// Live items of each database, by the numbers that clients know.
+    fn database_items(&self) -> [u64; Database::COUNT_MAX] {
+        let items = self.engine.shard.database_items();
+        let mut databases =
+            Database::all().map(|database| self.engine.databases().stored(database));
+        std::array::from_fn(|_| databases.next().map_or(0, |stored| items[stored.index()]))
+    }
+
+    fn cluster_stats(&self) -> Option<Box<CoreClusterStats>> {
+        let coordinator = self.engine.coordinator()?;
+        let (hint_counters, hints, hint_bytes) = coordinator.hints();
+        Some(Box::new(CoreClusterStats {
+            counters: coordinator.counters(),
+            hint_counters,
+            hints: hints as u64,
+            hint_bytes: hint_bytes as u64,
+            oldest_hint: coordinator.oldest_hint(),
+            operations: coordinator.operations() as u64,
+            operation_bytes: coordinator.operation_bytes() as u64,
+            link_bytes: self.edge_stats.link_bytes as u64,
+            link_counters: self.edge_stats.link_counters,
+            breaker_counters: coordinator.breaker_counters(),
+            arriving: coordinator.transfer_progress().0,
+            hot_keys: coordinator.hot_keys(self.now),
+            breakers: coordinator.breakers(self.now),
+        }))
+    }
+}

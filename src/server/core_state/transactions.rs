@@ -1,0 +1,80 @@
+//! Transactions on their way between cores.
+//!
+//! The engine knows what to do with one; here they are carried, and handed to the connection that asked.
+
+use super::{CoreState, LONG_LINE_BYTES};
+use crate::server::connection_memory::UNCOUNTED_BYTES;
+use crate::server::core_message::{CoreMessage, ReplyTo};
+use crate::server::mesh::Mesh;
+use ringlane_engine::Transaction;
+use ringlane_protocol::{AdminAnswer, encode_admin};
+use ringlane_types::key::Databases;
+use ringlane_types::time::Instant;
+
+/// Requests of transactions per turn. What is left waits for the next one.
+const REQUESTS_PER_TURN: u32 = 1024;
+
+impl CoreState {
+    /// Takes a transaction that has arrived here, or come home.
+    pub(in crate::server) fn take_transaction(&mut self, transaction: Box<Transaction>) {
+        if !transaction.is_done() {
+            return self.engine.accept(transaction);
+        }
+        let ReplyTo { token, sequence } = ReplyTo::of(&transaction.client);
+        if transaction.has_all_keys() {
+            return self.finish(token, sequence, &|reply, mut out| {
+                encode_admin(reply, AdminAnswer::Done, &mut out);
+            });
+        }
+        // Whoever has left meanwhile gets no answer.
+        if let Some(connection) = self.connection(token)
+            && connection.session.is_transaction_away()
+        {
+            connection.session.end_transaction(transaction);
+            self.list(token.index);
+            self.mark_dirty(token.index);
+        }
+    }
+
+    /// Has everything in `databases` become a miss at a time, for a client that waits.
+    pub(super) fn send_off_flush(
+        &mut self,
+        client: ReplyTo,
+        databases: Databases,
+        at: Instant,
+        mesh: &mut Mesh,
+    ) {
+        let later = (at > self.now).then_some(at);
+        let client = client.asker(self.engine.config().core);
+        let flush = Transaction::flush(client, databases, later, self.core_count());
+        mesh.send(0, CoreMessage::Transaction(flush));
+    }
+
+    /// Works on the transactions that are here. True if there is more to do.
+    pub(in crate::server) fn advance_transactions(&mut self, mesh: &mut Mesh) -> bool {
+        let here = self.engine.config().core;
+        let mut home = Vec::new();
+        let mut budget = REQUESTS_PER_TURN;
+        let more = self.engine.advance_transactions(self.now, &mut budget, |core, transaction| {
+            if core == here {
+                home.push(transaction);
+            } else {
+                mesh.send(core, CoreMessage::Transaction(transaction));
+            }
+        });
+        home.into_iter().for_each(|transaction| self.take_transaction(transaction));
+        more
+    }
+
+    /// Has a connection forget the commands since MULTI if they are long and connection memory is used up, or
+    /// if it is far beyond that.
+    pub(super) fn bound_transaction(&mut self, index: u32) {
+        let bytes = self.connections.at(index).session.transaction_bytes();
+        let fits = bytes <= UNCOUNTED_BYTES
+            || self.memory.admits_excess(0)
+                && (bytes <= LONG_LINE_BYTES || self.memory.admits(index, 0));
+        if !fits {
+            self.connection_at(index).session.drop_transaction();
+        }
+    }
+}
