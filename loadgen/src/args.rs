@@ -20,7 +20,7 @@ use ringlane_client::login::Login;
 /// Load generator for memcached-compatible servers: open loop, with every answer verified.
 #[derive(Debug, Parser)]
 #[command(name = "ringload", version, max_term_width = 100)]
-pub struct CommandLine {
+pub(crate) struct CommandLine {
     /// What to do.
     #[command(subcommand)]
     pub command: LoadCommand,
@@ -28,7 +28,7 @@ pub struct CommandLine {
 
 /// What to do.
 #[derive(Debug, Subcommand)]
-pub enum LoadCommand {
+pub(crate) enum LoadCommand {
     /// Load a server and report throughput, latency and CPU time.
     Run(Run),
     /// Run the same workload on two or more servers in alternating rounds; report ratios with
@@ -48,7 +48,7 @@ pub enum LoadCommand {
 
 /// Flags shared by all commands that generate load.
 #[derive(Debug, Args)]
-pub struct Common {
+pub(crate) struct Common {
     #[command(flatten)]
     pub target: TargetArgs,
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub struct Common {
 /// Flags of `run`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
-pub struct Run {
+pub(crate) struct Run {
     #[command(flatten)]
     pub common: Common,
 }
@@ -70,7 +70,7 @@ pub struct Run {
 /// Flags of `sweep`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
-pub struct Sweep {
+pub(crate) struct Sweep {
     /// Requests per second, one run each: 10k,20k. Default: tenths of a closed loop's rate.
     #[arg(long, value_delimiter = ',', value_parser = per_second, value_name = "RATES")]
     pub rates: Vec<u64>,
@@ -81,7 +81,7 @@ pub struct Sweep {
 /// Flags of `saturate`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
-pub struct Saturate {
+pub(crate) struct Saturate {
     /// Latency objective, such as p99.9=1ms; repeat it or separate several by commas.
     #[arg(long, required = true, value_delimiter = ',', value_name = "PERCENTILE=TIME")]
     pub slo: Vec<Objective>,
@@ -95,7 +95,7 @@ pub struct Saturate {
 /// Flags of `populate`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
-pub struct Whole {
+pub(crate) struct Whole {
     #[command(flatten)]
     pub common: Common,
 }
@@ -103,7 +103,7 @@ pub struct Whole {
 /// Flags of `verify`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
-pub struct Verification {
+pub(crate) struct Verification {
     /// Treat a missing key as a failure.
     #[arg(long)]
     pub complete: bool,
@@ -113,7 +113,7 @@ pub struct Verification {
 
 /// Flags of `report`.
 #[derive(Debug, Args)]
-pub struct ReportArgs {
+pub(crate) struct ReportArgs {
     /// JSON files written by other commands.
     #[arg(required = true)]
     pub files: Vec<std::path::PathBuf>,
@@ -125,7 +125,7 @@ pub struct ReportArgs {
 /// Flags of `compare`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
-pub struct Compare {
+pub(crate) struct Compare {
     /// Servers: ADDRESS, NAME=ADDRESS, or NAME='COMMAND {port}' ({socket} for a unix socket) to
     /// start one. The first is compared with each of the others.
     #[arg(required = true, num_args = 2.., value_name = "SERVER")]
@@ -156,7 +156,7 @@ pub struct Compare {
 /// Where to write results besides the terminal.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Output")]
-pub struct OutputArgs {
+pub(crate) struct OutputArgs {
     /// Write the full results as JSON.
     #[arg(long, value_name = "FILE")]
     pub json: Option<std::path::PathBuf>,
@@ -173,7 +173,7 @@ pub struct OutputArgs {
 
 impl OutputArgs {
     /// The requested files.
-    pub fn files(&self) -> impl Iterator<Item = &std::path::PathBuf> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &std::path::PathBuf> {
         [&self.json, &self.html, &self.hgrm].into_iter().flatten()
     }
 }
@@ -181,7 +181,7 @@ impl OutputArgs {
 /// Which server to load, and on which CPUs to run.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Server and generator")]
-pub struct TargetArgs {
+pub(crate) struct TargetArgs {
     /// Server address: host:port, or the path of a unix socket.
     #[arg(long, short, default_value = "127.0.0.1:11211")]
     pub address: Address,
@@ -225,7 +225,7 @@ pub struct TargetArgs {
 
 impl TargetArgs {
     /// As whom to log in, if at all.
-    pub fn login(&self) -> Option<Login> {
+    pub(crate) fn login(&self) -> Option<Login> {
         Some(Login { user: self.user.clone()?, password: self.password.clone()? })
     }
 }
@@ -233,7 +233,7 @@ impl TargetArgs {
 /// Which requests to send.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Workload")]
-pub struct WorkloadArgs {
+pub(crate) struct WorkloadArgs {
     /// Shares of commands: get, set, delete, incr, multiget.
     #[arg(long, default_value = "get=9,set=1")]
     pub mix: Mix,
@@ -273,7 +273,7 @@ pub struct WorkloadArgs {
 /// How to send them.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Load")]
-pub struct Load {
+pub(crate) struct Load {
     /// Write every key before the load. Auto: if a sample shows that reads would miss or find
     /// another workload's values.
     #[arg(long, value_enum, default_value = "auto", num_args = 0..=1,
@@ -310,7 +310,7 @@ pub struct Load {
 
 /// When to write all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Populate {
+pub(crate) enum Populate {
     /// If the workload reads keys that are missing or hold another workload's values.
     Auto,
     /// Always.
@@ -321,7 +321,7 @@ pub enum Populate {
 
 /// The rate of an open loop.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Rate {
+pub(crate) enum Rate {
     /// Requests per second.
     Fixed(f64),
     /// A fraction of a closed loop's rate.
@@ -373,7 +373,7 @@ fn ring_hash(text: &str) -> Result<RingHash, String> {
 }
 
 /// CPUs written as `1` or `0,2-4`.
-pub fn cpu_list(text: &str) -> Result<Vec<usize>, String> {
+pub(crate) fn cpu_list(text: &str) -> Result<Vec<usize>, String> {
     let wrong = || format!("{text:?} is not a list of CPUs: use one such as 1 or 0,2-4");
     let mut cpus = Vec::new();
     for part in text.split(',') {

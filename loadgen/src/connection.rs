@@ -12,7 +12,7 @@ use ringlane_client::login::Login;
 
 /// A request that is waiting for its answer.
 #[derive(Clone, Copy, Debug)]
-pub struct PendingRequest {
+pub(crate) struct PendingRequest {
     /// When it was due, in nanoseconds since the start.
     pub due_ns: u64,
     /// When it was passed to the kernel.
@@ -25,7 +25,7 @@ pub struct PendingRequest {
 
 /// The protocol state of one connection.
 #[derive(Debug)]
-pub struct ClientConnection {
+pub(crate) struct ClientConnection {
     protocol: Protocol,
     pending: VecDeque<PendingRequest>,
     /// The keys of pending multigets: `keys_each` for every place in the pipeline.
@@ -46,7 +46,7 @@ pub struct ClientConnection {
 
 impl ClientConnection {
     /// A connection with at most `pipeline` requests waiting.
-    pub fn new(protocol: Protocol, workload: &Workload, pipeline: usize) -> Self {
+    pub(crate) fn new(protocol: Protocol, workload: &Workload, pipeline: usize) -> Self {
         let multigets = workload.mix.weight(WorkloadCommand::Multiget) > 0;
         let keys_each = if multigets { workload.multiget_keys } else { 0 };
         Self {
@@ -66,23 +66,23 @@ impl ClientConnection {
 
     /// Whether another request may be pushed.
     #[inline]
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.pending.len() < self.pipeline
     }
 
     /// Number of unanswered requests.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.pending.len()
     }
 
     /// Requests pushed since the connection was opened.
-    pub fn pushed(&self) -> u64 {
+    pub(crate) fn pushed(&self) -> u64 {
         self.pushed
     }
 
     /// Writes a request to the output. There must be room.
     #[inline]
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         workload: &Workload,
         request: &WireRequest<'_>,
@@ -101,14 +101,14 @@ impl ClientConnection {
     }
 
     /// Logs in, before the first request.
-    pub fn log_in(&mut self, login: &Login) {
+    pub(crate) fn log_in(&mut self, login: &Login) {
         crate::wire::login::encode(self.protocol, login, &mut self.output);
         self.logs_in = true;
     }
 
     /// Parses received bytes and passes every complete answer to `answered`.
     #[inline]
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         workload: &Workload,
         bytes: &[u8],
@@ -170,12 +170,12 @@ impl ClientConnection {
     }
 
     /// The unanswered requests.
-    pub fn unanswered(&self) -> impl Iterator<Item = &PendingRequest> {
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = &PendingRequest> {
         self.pending.iter()
     }
 
     /// Resets the state for a new connection; returns the number of unanswered requests.
-    pub fn reset(&mut self) -> usize {
+    pub(crate) fn reset(&mut self) -> usize {
         let lost = self.pending.len();
         self.pending.clear();
         self.carry.clear();

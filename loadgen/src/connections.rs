@@ -25,7 +25,7 @@ mod reroute;
 
 /// State of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum State {
     /// Closed; to be opened at this time.
     Down {
         /// When.
@@ -62,14 +62,14 @@ struct Slot {
 }
 
 /// The first pause before a connection is reopened; it doubles up to the last.
-pub const BACKOFF_FIRST: Duration = Duration::from_millis(10);
+pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(10);
 const BACKOFF_LAST: Duration = Duration::from_secs(1);
 
 /// Maximum due requests waiting for a connection to their endpoint, each with its due time.
 const BACKLOG_MAX: usize = 1 << 20;
 
 /// Connections and requests of one thread.
-pub struct Connections<'a> {
+pub(crate) struct Connections<'a> {
     shared: &'a Shared,
     /// The routes, and their version.
     routes: Arc<Routes>,
@@ -111,7 +111,7 @@ pub struct Connections<'a> {
 
 impl<'a> Connections<'a> {
     /// The connections of thread `thread`, none of them made yet.
-    pub fn new(shared: &'a Shared, thread: usize, count: usize) -> Self {
+    pub(crate) fn new(shared: &'a Shared, thread: usize, count: usize) -> Self {
         let (plan, workload) = (&shared.plan, &shared.workload);
         let (version, routes) = (plan.directory.version(), plan.directory.current());
         let (threads, endpoints) = (plan.cpus.len(), routes.endpoints().len());
@@ -158,43 +158,43 @@ impl<'a> Connections<'a> {
     }
 
     /// How many connections are in a state.
-    pub fn count(&self, wanted: impl Fn(State) -> bool) -> usize {
+    pub(crate) fn count(&self, wanted: impl Fn(State) -> bool) -> usize {
         self.slots.iter().filter(|entry| wanted(entry.state)).count()
     }
 
     /// Whether no connection is open and none could be reopened.
-    pub fn are_gone(&self) -> bool {
+    pub(crate) fn are_gone(&self) -> bool {
         // A loss alone doubles the pause once; each attempt that fails does so again.
         let is_gone = |slot: &Slot| slot.state != State::Open && slot.backoff > BACKOFF_FIRST * 2;
         self.slots.iter().all(is_gone)
     }
 
     /// Whether some connection is not open.
-    pub fn any_down(&self) -> bool {
+    pub(crate) fn any_down(&self) -> bool {
         self.down > 0
     }
 
     /// Whether every request was made and answered.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.source.is_empty() && self.waiting == 0
     }
 
     /// When the next request can be issued, if that does not depend on an answer.
-    pub fn next_due_ns(&self) -> Option<u64> {
+    pub(crate) fn next_due_ns(&self) -> Option<u64> {
         let schedule = self.schedule.as_ref()?;
         let taken = self.routes.is_single() && self.takers[0].is_empty();
         (!taken).then(|| self.start_ns + schedule.due_ns())
     }
 
     /// Requests that were due before the end of the window and never sent.
-    pub fn unsent(&self) -> u64 {
+    pub(crate) fn unsent(&self) -> u64 {
         let end_ns = self.window_ns.end - self.start_ns;
         let undrawn = self.schedule.as_ref().map_or(0, |schedule| schedule.left_before(end_ns));
         undrawn + self.backlog_count as u64
     }
 
     /// Writes the requests that are due.
-    pub fn issue(&mut self, now_ns: u64) {
+    pub(crate) fn issue(&mut self, now_ns: u64) {
         self.follow_directory();
         let routes = self.routes.clone();
         // After a change of routes a single endpoint may have a backlog too.
@@ -336,7 +336,7 @@ impl<'a> Connections<'a> {
     }
 
     /// Sends the output of every connection that has some and is not sending.
-    pub fn flush(&mut self, net: &mut Net) {
+    pub(crate) fn flush(&mut self, net: &mut Net) {
         let mut dirty = std::mem::take(&mut self.dirty);
         dirty.retain(|&slot| {
             let entry = &mut self.slots[slot as usize];
@@ -354,7 +354,7 @@ impl<'a> Connections<'a> {
     }
 
     /// Handles everything that happened; whether anything did.
-    pub fn events(&mut self, net: &mut Net, now_ns: u64) -> bool {
+    pub(crate) fn events(&mut self, net: &mut Net, now_ns: u64) -> bool {
         let mut any = false;
         while let Some(event) = net.next() {
             any = true;
@@ -493,7 +493,7 @@ impl<'a> Connections<'a> {
     }
 
     /// Starts opening the connections that are due.
-    pub fn reconnect(&mut self, net: &mut Net, now_ns: u64) {
+    pub(crate) fn reconnect(&mut self, net: &mut Net, now_ns: u64) {
         for slot in 0..self.slots.len() {
             let State::Down { retry_ns } = self.slots[slot].state else { continue };
             if retry_ns > now_ns {
@@ -514,7 +514,7 @@ impl<'a> Connections<'a> {
 
     /// Abandons connections that owe an answer for too long, and the whole phase if it is hopeless:
     /// only another protocol was received, or a job that must be complete gets no answer.
-    pub fn check_timeouts(&mut self, now_ns: u64) {
+    pub(crate) fn check_timeouts(&mut self, now_ns: u64) {
         let timeout_ns = self.shared.plan.timeout.as_nanos() as u64;
         let quiet_ns = now_ns.saturating_sub(self.answered_ns.max(self.start_ns));
         let must_end = self.shared.plan.window.is_none() && !self.is_done();

@@ -6,7 +6,7 @@ use crate::wire::WrongAnswer;
 
 /// Why a command ends without a result.
 #[derive(Debug)]
-pub enum Error {
+pub(crate) enum Error {
     /// It could not be run; a sentence for the user.
     Setup(String),
     /// The server died in the middle of it; a sentence for the user.

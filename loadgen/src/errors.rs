@@ -4,7 +4,7 @@ use std::io;
 
 /// A kind of fault that a run survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Nothing listens at the address.
     Refused,
     /// The connection could not be opened for another reason.
@@ -36,7 +36,7 @@ impl Fault {
     ];
 
     /// The name used in reports.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Fault::Refused => "connection refused",
             Fault::Unreachable => "connection failed",
@@ -50,7 +50,7 @@ impl Fault {
     }
 
     /// The kind of a socket error; none means the other side closed the connection.
-    pub fn of(error: Option<&io::Error>) -> Self {
+    pub(crate) fn of(error: Option<&io::Error>) -> Self {
         match error.map(io::Error::kind) {
             None => Fault::Closed,
             Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound) => Fault::Refused,
@@ -63,13 +63,13 @@ impl Fault {
 
 /// Faults counted by kind.
 #[derive(Clone, Debug, Default)]
-pub struct Faults {
+pub(crate) struct Faults {
     kinds: [(u64, Option<String>); Fault::ALL.len()],
 }
 
 impl Faults {
     /// Counts `count` faults; `words` describes the first of its kind.
-    pub fn count(&mut self, fault: Fault, count: u64, words: impl FnOnce() -> String) {
+    pub(crate) fn count(&mut self, fault: Fault, count: u64, words: impl FnOnce() -> String) {
         let (total, first) = &mut self.kinds[fault as usize];
         *total += count;
         if count > 0 && first.is_none() {
@@ -78,7 +78,7 @@ impl Faults {
     }
 
     /// Adds another's counts.
-    pub fn merge(&mut self, other: Faults) {
+    pub(crate) fn merge(&mut self, other: Faults) {
         for ((total, first), (more, words)) in self.kinds.iter_mut().zip(other.kinds) {
             *total += more;
             *first = first.take().or(words);
@@ -86,12 +86,12 @@ impl Faults {
     }
 
     /// How many of one kind.
-    pub fn of(&self, fault: Fault) -> u64 {
+    pub(crate) fn of(&self, fault: Fault) -> u64 {
         self.kinds[fault as usize].0
     }
 
     /// Kinds counted here beyond what `earlier` had.
-    pub fn since(&self, earlier: &Faults) -> Vec<(&'static str, u64)> {
+    pub(crate) fn since(&self, earlier: &Faults) -> Vec<(&'static str, u64)> {
         let counts = self.kinds.iter().zip(&earlier.kinds).map(|((now, _), (then, _))| now - then);
         Fault::ALL
             .into_iter()
@@ -102,12 +102,12 @@ impl Faults {
     }
 
     /// All counted together.
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.kinds.iter().map(|(count, _)| count).sum()
     }
 
     /// The kinds that occurred: kind, count and first case.
-    pub fn iter(&self) -> impl Iterator<Item = (Fault, u64, &str)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Fault, u64, &str)> {
         Fault::ALL
             .into_iter()
             .zip(&self.kinds)
@@ -116,7 +116,7 @@ impl Faults {
     }
 
     /// The case that explains most: another protocol rather than the connections it cost.
-    pub fn telling(&self) -> Option<&str> {
+    pub(crate) fn telling(&self) -> Option<&str> {
         let foreign = self.iter().find(|(fault, ..)| *fault == Fault::Protocol);
         foreign.or_else(|| self.iter().next()).map(|(_, _, words)| words)
     }

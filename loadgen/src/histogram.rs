@@ -14,7 +14,7 @@ const SPAN_NS_MAX: u64 = 100_000_000_000;
 
 /// A class of requests: command, and whether it hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LatencyClass {
+pub(crate) struct LatencyClass {
     /// The command.
     pub command: WorkloadCommand,
     /// Whether the key was found (for a multiget: any of them).
@@ -23,17 +23,17 @@ pub struct LatencyClass {
 
 impl LatencyClass {
     /// How many there are.
-    pub const COUNT: usize = 2 * WorkloadCommand::ALL.len();
+    pub(crate) const COUNT: usize = 2 * WorkloadCommand::ALL.len();
 
     /// All of them, in the order of reports.
-    pub fn all() -> impl Iterator<Item = LatencyClass> {
+    pub(crate) fn all() -> impl Iterator<Item = LatencyClass> {
         WorkloadCommand::ALL
             .into_iter()
             .flat_map(|command| [true, false].map(|hit| LatencyClass { command, hit }))
     }
 
     /// `get hit`, `set` and so on.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         match (self.command, self.hit) {
             (WorkloadCommand::Set, _) => "set".into(),
             (command, true) => format!("{} hit", command.name()),
@@ -47,13 +47,13 @@ impl LatencyClass {
 }
 
 /// An empty histogram of spans in nanoseconds.
-pub fn spans() -> Histogram<u64> {
+pub(crate) fn spans() -> Histogram<u64> {
     Histogram::new_with_bounds(1, SPAN_NS_MAX, 3).expect("constant bounds are valid")
 }
 
 /// The spans of one class.
 #[derive(Clone, Debug)]
-pub struct Spans {
+pub(crate) struct Spans {
     /// From the intended send time to the answer.
     pub latency: Histogram<u64>,
     /// From the actual send time to the answer.
@@ -62,7 +62,7 @@ pub struct Spans {
 
 /// Records spans per class, and per interval over all classes.
 #[derive(Clone, Debug)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     classes: [Option<Box<Spans>>; LatencyClass::COUNT],
     interval: Histogram<u64>,
     last: (usize, u64, u64),
@@ -83,7 +83,7 @@ impl Default for Recorder {
 impl Recorder {
     /// Records one request.
     #[inline]
-    pub fn record(&mut self, class: LatencyClass, latency_ns: u64, service_ns: u64) {
+    pub(crate) fn record(&mut self, class: LatencyClass, latency_ns: u64, service_ns: u64) {
         let this = (class.index(), latency_ns, service_ns);
         if this != self.last {
             self.settle();
@@ -93,13 +93,13 @@ impl Recorder {
     }
 
     /// The latencies since the last call, over all classes; begins a new interval.
-    pub fn take_interval(&mut self) -> Histogram<u64> {
+    pub(crate) fn take_interval(&mut self) -> Histogram<u64> {
         self.settle();
         std::mem::replace(&mut self.interval, spans())
     }
 
     /// Adds another recorder's requests to this one's. Its current interval is left out.
-    pub fn merge(&mut self, mut other: Recorder) {
+    pub(crate) fn merge(&mut self, mut other: Recorder) {
         self.settle();
         other.settle();
         for (mine, theirs) in self.classes.iter_mut().zip(other.classes) {
@@ -115,13 +115,13 @@ impl Recorder {
     }
 
     /// The spans of a class, `None` if it never occurred.
-    pub fn class(&mut self, class: LatencyClass) -> Option<&Spans> {
+    pub(crate) fn class(&mut self, class: LatencyClass) -> Option<&Spans> {
         self.settle();
         self.classes[class.index()].as_deref()
     }
 
     /// The spans of several classes together.
-    pub fn sum(&mut self, wanted: impl Fn(LatencyClass) -> bool) -> Spans {
+    pub(crate) fn sum(&mut self, wanted: impl Fn(LatencyClass) -> bool) -> Spans {
         self.settle();
         let mut sum = Spans { latency: spans(), service: spans() };
         for class in LatencyClass::all().filter(|&class| wanted(class)) {
@@ -148,7 +148,7 @@ impl Recorder {
 }
 
 /// Adds one histogram to another of the same bounds.
-pub fn add(to: &mut Histogram<u64>, from: &Histogram<u64>) {
+pub(crate) fn add(to: &mut Histogram<u64>, from: &Histogram<u64>) {
     to.add(from).expect("all histograms have the same bounds");
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Facts about the machine. Unavailable ones are "unknown".
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Host {
+pub(crate) struct Host {
     /// The CPU's model name.
     pub cpu: String,
     /// How many CPUs are online.
@@ -33,7 +33,7 @@ pub struct Host {
 
 impl Host {
     /// Asks the running system.
-    pub fn observe() -> Self {
+    pub(crate) fn observe() -> Self {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -55,7 +55,7 @@ impl Host {
     }
 
     /// The facts in one line.
-    pub fn sentence(&self) -> String {
+    pub(crate) fn sentence(&self) -> String {
         format!(
             "{} ({} CPUs{}), {} MiB, Linux {}, governor {}, load {}, limits: {} open files, {} B \
              locked, somaxconn {}",
@@ -74,7 +74,7 @@ impl Host {
 }
 
 /// This process's command line, quoted so that a shell takes it back.
-pub fn command_line() -> String {
+pub(crate) fn command_line() -> String {
     let arguments: Vec<String> = std::env::args().map(|argument| quoted(&argument)).collect();
     arguments.join(" ")
 }
@@ -88,7 +88,7 @@ fn quoted(argument: &str) -> String {
 }
 
 /// Now, as `2026-01-31T23:59:59Z`.
-pub fn date() -> String {
+pub(crate) fn date() -> String {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     date_of(now.unwrap_or_default().as_secs())
 }

@@ -5,7 +5,7 @@ use std::fs;
 use socket2::SockAddr;
 
 /// The process that listens at `address`, if it runs here and `/proc` shows its files.
-pub fn pid_of(address: &SockAddr) -> Option<u32> {
+pub(crate) fn pid_of(address: &SockAddr) -> Option<u32> {
     let inode = match (address.as_socket(), address.as_pathname()) {
         (Some(address), _) if address.ip().is_loopback() => {
             let port = address.port();

@@ -3,6 +3,8 @@
 //! One thread per CPU, each with its own io_uring; open loop by default, so that stalls are not
 //! hidden; values derive from keys, so that wrong answers are caught. Modules in dependency order.
 
+#![deny(unreachable_pub)]
+
 mod args;
 mod compare;
 mod connection;

@@ -25,7 +25,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 /// What happened to a slot. Bytes received are lent until the next call of [`Net::next`].
 #[derive(Debug)]
-pub enum SocketEvent<'n> {
+pub(crate) enum SocketEvent<'n> {
     /// The connection is open and being received from.
     Connected {
         /// Which connection.
@@ -61,7 +61,7 @@ pub enum SocketEvent<'n> {
 
 /// How long [`Net::wait`] may wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PollWait {
+pub(crate) enum PollWait {
     /// Do not wait: submit, and collect ready completions.
     None,
     /// Until something happens or this span is over.
@@ -69,7 +69,7 @@ pub enum PollWait {
 }
 
 /// The sockets of one thread. See the module.
-pub struct Net {
+pub(crate) struct Net {
     ring: IoUring,
     /// `ManuallyDrop`, so that they can be leaked if the kernel does not release them.
     buffers: ManuallyDrop<Buffers>,
@@ -124,7 +124,7 @@ const SUBMISSIONS: u32 = 1024;
 impl Net {
     /// Sockets for up to `slots` connections, received into `buffer_count` (a power of two)
     /// buffers of `buffer_bytes`. Belongs to the calling thread.
-    pub fn new(slots: usize, buffer_count: u16, buffer_bytes: usize) -> io::Result<Self> {
+    pub(crate) fn new(slots: usize, buffer_count: u16, buffer_bytes: usize) -> io::Result<Self> {
         // A wake-up for an intended send time must not be rounded to the default 50 µs.
         // SAFETY: sets a number of the calling thread; no memory is involved.
         unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1) };
@@ -161,7 +161,7 @@ impl Net {
 
     /// Starts connecting a slot that is new or closed. The outcome comes as
     /// [`SocketEvent::Connected`] or [`SocketEvent::Lost`], within two seconds.
-    pub fn open(&mut self, slot: usize, address: &SockAddr) -> io::Result<()> {
+    pub(crate) fn open(&mut self, slot: usize, address: &SockAddr) -> io::Result<()> {
         let entry = &mut self.slots[slot];
         assert!(entry.socket.is_none(), "slot {slot} is in use");
         let socket = Socket::new(Domain::from(i32::from(address.family())), Type::STREAM, None)?;
@@ -184,13 +184,13 @@ impl Net {
 
     /// Whether a buffer of this slot is in flight, so that no other may be sent.
     #[inline]
-    pub fn is_sending(&self, slot: usize) -> bool {
+    pub(crate) fn is_sending(&self, slot: usize) -> bool {
         self.slots[slot].sending.is_some()
     }
 
     /// Sends all of `buffer`. The slot must be open and not sending.
     #[inline]
-    pub fn send(&mut self, slot: usize, buffer: Vec<u8>) {
+    pub(crate) fn send(&mut self, slot: usize, buffer: Vec<u8>) {
         let entry = &mut self.slots[slot];
         assert!(entry.sending.is_none(), "slot {slot} is sending already");
         entry.sending = Some(buffer);
@@ -200,7 +200,7 @@ impl Net {
 
     /// Closes a connection, open or not. [`SocketEvent::Closed`] follows once the kernel has
     /// released it.
-    pub fn close(&mut self, slot: usize) {
+    pub(crate) fn close(&mut self, slot: usize) {
         let entry = &mut self.slots[slot];
         entry.closing = true;
         if let Some(socket) = &entry.socket {
@@ -218,7 +218,7 @@ impl Net {
 
     /// Submits everything queued and waits for an event as long as `patience` allows.
     #[inline]
-    pub fn wait(&mut self, patience: PollWait) -> io::Result<()> {
+    pub(crate) fn wait(&mut self, patience: PollWait) -> io::Result<()> {
         self.settle();
         let idle = self.extra.is_empty() && self.ring.completion().is_empty();
         let span = match patience {
@@ -258,7 +258,7 @@ impl Net {
 
     /// The next event; after `None` call [`Net::wait`] again.
     #[inline]
-    pub fn next(&mut self) -> Option<SocketEvent<'_>> {
+    pub(crate) fn next(&mut self) -> Option<SocketEvent<'_>> {
         self.settle();
         while self.ready_at < self.ready.len() {
             let completion = &self.ready[self.ready_at];

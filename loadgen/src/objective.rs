@@ -11,7 +11,7 @@ const REACHED: f64 = 0.99;
 
 /// A latency that must not be exceeded, spelled `p99.9=1ms`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Objective {
+pub(crate) struct Objective {
     percentile: f64,
     micros: f64,
 }
@@ -44,7 +44,7 @@ fn percentile(percentile: f64) -> String {
 }
 
 /// Why a run does not meet the objectives, `None` if it does.
-pub fn broken(run: &Summary, objectives: &[Objective]) -> Option<String> {
+pub(crate) fn broken(run: &Summary, objectives: &[Objective]) -> Option<String> {
     // Compared with the requests due, not the nominal rate: Poisson arrivals vary.
     let due = run.requests + run.unsent;
     if (run.requests as f64) < due as f64 * REACHED {

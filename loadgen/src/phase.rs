@@ -17,7 +17,7 @@ use crate::workload::Workload;
 use ringlane_client::discovery::Directory;
 
 /// The outcome of a phase.
-pub struct PhaseOutcome {
+pub(crate) struct PhaseOutcome {
     /// Latencies.
     pub recorder: Recorder,
     /// Counts.
@@ -47,7 +47,7 @@ pub struct PhaseOutcome {
 
 /// One second of a phase, over all threads.
 #[derive(Clone)]
-pub struct Moment {
+pub(crate) struct Moment {
     /// Its number, from 1.
     pub second: u64,
     /// Requests answered in it.
@@ -63,7 +63,7 @@ pub struct Moment {
 }
 
 /// Runs a phase; `live` gets every complete second.
-pub fn run(
+pub(crate) fn run(
     plan: Plan,
     workload: Workload,
     mut live: impl FnMut(&Moment),
@@ -157,7 +157,7 @@ fn failure(outcome: &PhaseOutcome, stopped: bool) -> String {
 
 impl PhaseOutcome {
     /// Why the figures do not cover the whole phase: the server died during it.
-    pub fn failure(&self) -> Option<Error> {
+    pub(crate) fn failure(&self) -> Option<Error> {
         self.gone.then(|| {
             let words = self.faults.telling().unwrap_or("no connection");
             Error::ServerGone(format!(

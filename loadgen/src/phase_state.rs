@@ -15,7 +15,7 @@ use crate::workload::Workload;
 use crate::workload::mix::WorkloadCommand;
 
 /// State shared by the threads of one phase.
-pub struct Shared {
+pub(crate) struct Shared {
     /// The plan.
     pub plan: Plan,
     /// The workload.
@@ -34,13 +34,13 @@ pub struct Shared {
 
 impl Shared {
     /// Nanoseconds since the epoch.
-    pub fn now_ns(&self) -> u64 {
+    pub(crate) fn now_ns(&self) -> u64 {
         self.epoch.elapsed().as_nanos() as u64
     }
 }
 
 /// A report of a running thread.
-pub enum Note {
+pub(crate) enum Note {
     /// Connecting is done: the number of connections, and the errors.
     Ready(usize, Faults),
     /// The last second.
@@ -48,7 +48,7 @@ pub enum Note {
 }
 
 /// One second of one thread.
-pub struct SecondCounts {
+pub(crate) struct SecondCounts {
     /// Its number from the start of the recording. The last one includes late answers.
     pub number: u64,
     /// Latencies of the answers received in it.
@@ -61,7 +61,7 @@ pub struct SecondCounts {
 
 /// Counters of one phase, excluding warm-up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// Requests answered.
     pub answers: u64,
     /// Keys requested by gets and multigets.
@@ -75,7 +75,7 @@ pub struct Totals {
 impl Totals {
     /// Counts one answer that found `hits` keys.
     #[inline]
-    pub fn count(&mut self, workload: &Workload, command: WorkloadCommand, hits: u32) {
+    pub(crate) fn count(&mut self, workload: &Workload, command: WorkloadCommand, hits: u32) {
         self.answers += 1;
         let asked = match command {
             WorkloadCommand::Get => 1,
@@ -87,7 +87,7 @@ impl Totals {
     }
 
     /// Adds another thread's.
-    pub fn add(&mut self, other: Totals) {
+    pub(crate) fn add(&mut self, other: Totals) {
         self.answers += other.answers;
         self.keys_asked += other.keys_asked;
         self.keys_hit += other.keys_hit;
@@ -96,7 +96,7 @@ impl Totals {
 }
 
 /// The final report of a thread.
-pub struct ThreadResult {
+pub(crate) struct ThreadResult {
     /// Latencies.
     pub recorder: Recorder,
     /// Counts.

@@ -12,7 +12,7 @@ use ringlane_client::login::Login;
 
 /// How requests are paced.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum LoadMode {
+pub(crate) enum LoadMode {
     /// The next request when an answer has arrived.
     Closed,
     /// At a rate, in requests per second over all threads.
@@ -26,7 +26,7 @@ pub enum LoadMode {
 
 /// When a closed-loop connection sends again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Refill {
+pub(crate) enum Refill {
     /// When its whole pipeline is answered, as batching clients do.
     Batch,
     /// As soon as there is room.
@@ -35,7 +35,7 @@ pub enum Refill {
 
 /// The plan of one phase.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The job.
     pub job: Job,
     /// The load mode.

@@ -10,7 +10,7 @@ use std::io;
 
 /// CPU time used so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CpuTime {
+pub(crate) struct CpuTime {
     /// User and system time in nanoseconds, by thread.
     threads: Vec<(u32, u64)>,
     /// User time in ticks of 10 ms.
@@ -21,7 +21,7 @@ pub struct CpuTime {
 
 /// CPU time used between two moments.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct CpuUse {
+pub(crate) struct CpuUse {
     /// User and system time in nanoseconds.
     pub total_ns: f64,
     /// User time in nanoseconds.
@@ -34,7 +34,7 @@ pub struct CpuUse {
 
 impl CpuTime {
     /// CPU time of all threads of a process that are alive.
-    pub fn of_process(pid: u32) -> io::Result<Self> {
+    pub(crate) fn of_process(pid: u32) -> io::Result<Self> {
         let (user_ticks, system_ticks) = ticks(&fs::read_to_string(format!("/proc/{pid}/stat"))?)?;
         let mut threads = Vec::new();
         for task in fs::read_dir(format!("/proc/{pid}/task"))? {
@@ -53,7 +53,7 @@ impl CpuTime {
     }
 
     /// CPU time of the calling thread.
-    pub fn of_this_thread() -> io::Result<Self> {
+    pub(crate) fn of_this_thread() -> io::Result<Self> {
         let (user_ticks, system_ticks) = ticks(&fs::read_to_string("/proc/thread-self/stat")?)?;
         let total_ns = fs::read_to_string("/proc/thread-self/schedstat")
             .ok()
@@ -64,14 +64,14 @@ impl CpuTime {
 
     /// How long the calling thread was runnable while others used its CPU, in nanoseconds; 0 if the
     /// kernel does not report it.
-    pub fn this_thread_waited_ns() -> u64 {
+    pub(crate) fn this_thread_waited_ns() -> u64 {
         let schedstat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
         let waited = schedstat.split_ascii_whitespace().nth(1);
         waited.and_then(|waited_ns| waited_ns.parse().ok()).unwrap_or(0)
     }
 
     /// The total time of several processes; `None` without any.
-    pub fn sum(times: impl IntoIterator<Item = CpuTime>) -> Option<Self> {
+    pub(crate) fn sum(times: impl IntoIterator<Item = CpuTime>) -> Option<Self> {
         times.into_iter().reduce(|mut sum, other| {
             sum.threads.extend(other.threads);
             sum.user_ticks += other.user_ticks;
@@ -81,7 +81,7 @@ impl CpuTime {
     }
 
     /// CPU time used since `earlier`.
-    pub fn since(&self, earlier: &CpuTime) -> CpuUse {
+    pub(crate) fn since(&self, earlier: &CpuTime) -> CpuUse {
         let user = self.user_ticks.saturating_sub(earlier.user_ticks) as f64;
         let system = self.system_ticks.saturating_sub(earlier.system_ticks) as f64;
         let share = if user + system > 0.0 { user / (user + system) } else { 0.5 };

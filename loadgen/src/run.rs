@@ -36,7 +36,7 @@ const VERIFIED_KEYS_MAX: u64 = 200_000_000;
 const ONCE_BYTES: u64 = 256 << 10;
 
 /// Runs the command.
-pub fn run(run: &args::Common) -> Result<(), Error> {
+pub(crate) fn run(run: &args::Common) -> Result<(), Error> {
     let mut document = Document::new("run");
     report::check(run.output.files())?;
     let workload = workload(&run.workload)?;
@@ -53,7 +53,7 @@ pub fn run(run: &args::Common) -> Result<(), Error> {
 }
 
 /// The command `populate`.
-pub fn populate(common: &args::Common) -> Result<(), Error> {
+pub(crate) fn populate(common: &args::Common) -> Result<(), Error> {
     let workload = workload(&common.workload)?;
     report::check(common.output.files())?;
     let plan = plan(&common.target, &common.load)?;
@@ -61,7 +61,7 @@ pub fn populate(common: &args::Common) -> Result<(), Error> {
 }
 
 /// The command `verify`.
-pub fn verify(verification: &args::Verification) -> Result<(), Error> {
+pub(crate) fn verify(verification: &args::Verification) -> Result<(), Error> {
     let common = &verification.common;
     // Only values written by earlier runs can be seen.
     let workload = Workload { versions: None, ..workload(&common.workload)? };
@@ -95,7 +95,7 @@ fn whole(
 }
 
 /// The result of a phase, and what is wrong with it.
-pub struct Measured {
+pub(crate) struct Measured {
     /// The figures.
     pub summary: Summary,
     /// Why they do not cover the whole phase.
@@ -107,13 +107,13 @@ impl Measured {
     ///
     /// # Errors
     /// If the server died during it.
-    pub fn whole(self) -> Result<Summary, Error> {
+    pub(crate) fn whole(self) -> Result<Summary, Error> {
         self.failure.map_or(Ok(self.summary), Err)
     }
 }
 
 /// Measures one phase.
-pub fn measure(
+pub(crate) fn measure(
     name: &str,
     plan: &Plan,
     workload: &Workload,
@@ -128,7 +128,7 @@ pub fn measure(
 }
 
 /// Writes all keys if requested, and reports it.
-pub fn prepare(plan: &Plan, workload: &Workload, populate: Populate) -> Result<(), Error> {
+pub(crate) fn prepare(plan: &Plan, workload: &Workload, populate: Populate) -> Result<(), Error> {
     let wanted = match populate {
         Populate::Yes => true,
         Populate::No => false,
@@ -166,7 +166,7 @@ fn unready(plan: &Plan, workload: &Workload) -> Result<bool, Error> {
 }
 
 /// The plan at the requested rate, which may depend on a peak that is measured first.
-pub fn paced(plan: Plan, workload: &Workload, load: &args::Load) -> Result<Plan, Error> {
+pub(crate) fn paced(plan: Plan, workload: &Workload, load: &args::Load) -> Result<Plan, Error> {
     let rate = match (load.closed, load.rate) {
         (true, _) => return Ok(plan),
         (false, Rate::Fixed(rate)) => rate,
@@ -183,7 +183,7 @@ pub fn paced(plan: Plan, workload: &Workload, load: &args::Load) -> Result<Plan,
 }
 
 /// The rate of a short closed loop.
-pub fn peak(plan: &Plan, workload: &Workload) -> Result<f64, Error> {
+pub(crate) fn peak(plan: &Plan, workload: &Workload) -> Result<f64, Error> {
     let plan = Plan {
         pace: LoadMode::Closed,
         warmup: Duration::from_millis(500),
@@ -198,7 +198,7 @@ pub fn peak(plan: &Plan, workload: &Workload) -> Result<f64, Error> {
 }
 
 /// The plan that accesses every key once, over the same connections.
-pub fn once(plan: &Plan, workload: &Workload, job: Job) -> Plan {
+pub(crate) fn once(plan: &Plan, workload: &Workload, job: Job) -> Plan {
     // Large values queue behind those of all connections: 32 each would time out.
     let value_bytes = workload.values.sizes().max().max(1);
     let pipeline = (ONCE_BYTES / value_bytes).clamp(1, 32) as usize;
@@ -216,7 +216,7 @@ pub fn once(plan: &Plan, workload: &Workload, job: Job) -> Plan {
 }
 
 /// The workload described by the flags.
-pub fn workload(args: &args::WorkloadArgs) -> Result<Workload, Error> {
+pub(crate) fn workload(args: &args::WorkloadArgs) -> Result<Workload, Error> {
     let failed = |words: String| Error::Setup(words);
     let keys = KeySpace::new(args.keys, &args.key_prefix, args.key_bytes)
         .map_err(|error| failed(error.to_string()))?;
@@ -262,7 +262,7 @@ pub fn workload(args: &args::WorkloadArgs) -> Result<Workload, Error> {
 }
 
 /// The load plan described by the flags, in a closed loop; [`paced`] sets its rate.
-pub fn plan(target: &args::TargetArgs, load: &args::Load) -> Result<Plan, Error> {
+pub(crate) fn plan(target: &args::TargetArgs, load: &args::Load) -> Result<Plan, Error> {
     let failed = |words: &str| Error::Setup(words.into());
     let cpus = cpus(target.cpus.as_deref())?;
     if load.connections < cpus.len() || load.connections > 60_000 {
@@ -319,7 +319,7 @@ pub fn plan(target: &args::TargetArgs, load: &args::Load) -> Result<Plan, Error>
 
 /// The routes: as given on the command line, as described by the server at `address` in the binary
 /// protocol, or all to that server. At most as many endpoints as each thread has connections.
-pub fn directory(
+pub(crate) fn directory(
     address: &Address,
     target: &args::TargetArgs,
     connections: usize,

@@ -9,7 +9,7 @@ use crate::run;
 use crate::sweep::{prepared, trial};
 
 /// Runs `saturate`: climbs until the objective is missed, then bisects.
-pub fn run(saturate: &args::Saturate) -> Result<(), Error> {
+pub(crate) fn run(saturate: &args::Saturate) -> Result<(), Error> {
     let mut document = Document::new("saturate");
     report::check(saturate.common.output.files())?;
     let common = &saturate.common;

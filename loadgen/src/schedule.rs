@@ -10,7 +10,7 @@ use crate::random::Random;
 
 /// Distribution of intended send times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Arrival {
+pub(crate) enum Arrival {
     /// Evenly.
     Constant,
     /// Like independent users: exponential gaps.
@@ -19,7 +19,7 @@ pub enum Arrival {
 
 /// The intended send times of one thread, in nanoseconds since the start of the load.
 #[derive(Clone, Debug)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     arrival: Arrival,
     gap_ns: f64,
     offset_ns: f64,
@@ -31,7 +31,13 @@ pub struct Schedule {
 impl Schedule {
     /// The share of thread `thread` of `threads` in `rate` requests per second (above 0). Evenly
     /// spaced threads interleave; the sum of Poisson threads is Poisson again.
-    pub fn new(arrival: Arrival, rate: f64, thread: usize, threads: usize, seed: u64) -> Self {
+    pub(crate) fn new(
+        arrival: Arrival,
+        rate: f64,
+        thread: usize,
+        threads: usize,
+        seed: u64,
+    ) -> Self {
         let gap_ns = 1e9 * threads as f64 / rate;
         let random = Random::new(seed, 0x5C4E_D000 + thread as u64);
         let offset_ns = gap_ns * thread as f64 / threads as f64;
@@ -45,13 +51,13 @@ impl Schedule {
 
     /// When the next request is due.
     #[inline]
-    pub fn due_ns(&self) -> u64 {
+    pub(crate) fn due_ns(&self) -> u64 {
         self.due_ns as u64
     }
 
     /// Advances to the next request.
     #[inline]
-    pub fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         self.sent += 1;
         self.due_ns = match self.arrival {
             // Computed from the counter, not by summing gaps: no drift over long runs.
@@ -61,7 +67,7 @@ impl Schedule {
     }
 
     /// Approximate number of requests due from now until before `end_ns`: those that remain unsent.
-    pub fn left_before(&self, end_ns: u64) -> u64 {
+    pub(crate) fn left_before(&self, end_ns: u64) -> u64 {
         ((end_ns as f64 - self.due_ns) / self.gap_ns).max(0.0).ceil() as u64
     }
 

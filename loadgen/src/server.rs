@@ -4,7 +4,7 @@
 //! housekeeping and polling do not interfere, and is stopped with this process.
 
 use std::fs::File;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use ringlane_client::address::Address;
 
 /// A server as named on the command line: `ADDRESS`, `NAME=ADDRESS` or `NAME=COMMAND`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerSpec {
+pub(crate) struct ServerSpec {
     /// What it is called in tables.
     pub name: String,
     /// Its address, or its command with `{port}` or `{socket}` in it.
@@ -26,7 +26,7 @@ pub struct ServerSpec {
 
 impl ServerSpec {
     /// Reads a server's name and address or command.
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let is_name = |name: &str| {
             !name.is_empty()
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || "._- ".contains(c))
@@ -49,7 +49,7 @@ impl ServerSpec {
     }
 
     /// Whether it listens on a unix socket.
-    pub fn is_unix(&self) -> bool {
+    pub(crate) fn is_unix(&self) -> bool {
         match Self::is_command(&self.text) {
             true => self.text.contains("{socket}"),
             false => self.text.starts_with('/') || self.text.starts_with("unix:"),
@@ -63,7 +63,7 @@ impl ServerSpec {
 
 /// A server that can be measured.
 #[derive(Debug)]
-pub struct Server {
+pub(crate) struct Server {
     /// What it is called in tables.
     pub name: String,
     /// Where it listens.
@@ -82,7 +82,7 @@ struct Started {
 
 impl Server {
     /// Starts the server, or attaches to the running one. `cpus` is a list as for `taskset`.
-    pub fn ready(spec: &ServerSpec, cpus: &str) -> Result<Self, Error> {
+    pub(crate) fn ready(spec: &ServerSpec, cpus: &str) -> Result<Self, Error> {
         let name = spec.name.clone();
         if !ServerSpec::is_command(&spec.text) {
             let address: Address = spec.text.parse().map_err(|words| {
@@ -122,12 +122,12 @@ impl Server {
     }
 
     /// Pauses a server started here, so that it uses no CPU.
-    pub fn pause(&self) {
+    pub(crate) fn pause(&self) {
         self.signal("STOP");
     }
 
     /// Resumes it.
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.signal("CONT");
     }
 
@@ -186,8 +186,12 @@ fn accepts(address: &Address) -> bool {
         .is_ok_and(|socket| socket.connect(address.socket()).is_ok())
 }
 
+/// A port that nobody listens on, not even this process for a moment: one that is started meanwhile
+/// would have a copy of the socket.
 fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+    Ok(socket.local_addr()?.as_socket().map_or(0, |address| address.port()))
 }
 
 #[cfg(test)]

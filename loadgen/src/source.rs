@@ -16,7 +16,7 @@ use ringlane_client::routes::Routes;
 
 /// The job of a phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
+pub(crate) enum Job {
     /// The workload's mix, for a time.
     Mix,
     /// Writes every key once.
@@ -28,11 +28,11 @@ pub enum Job {
 }
 
 /// A draft of a request: its command and its first key's number.
-pub type Draft = (WorkloadCommand, u64);
+pub(crate) type Draft = (WorkloadCommand, u64);
 
 /// The requests of one thread.
 #[derive(Debug)]
-pub struct RequestSource {
+pub(crate) struct RequestSource {
     random: Random,
     kind: Kind,
     /// Drafts drawn for other endpoints, by endpoint.
@@ -63,7 +63,7 @@ const DRAWS_MAX: usize = 100_000;
 
 impl RequestSource {
     /// The requests of thread `thread` of `threads`, for the given number of endpoints.
-    pub fn new(
+    pub(crate) fn new(
         job: Job,
         workload: &Workload,
         thread: usize,
@@ -96,7 +96,7 @@ impl RequestSource {
 
     /// The next request, whatever its endpoint. `None` when there are no more.
     #[inline]
-    pub fn draw(&mut self, workload: &Workload) -> Option<Draft> {
+    pub(crate) fn draw(&mut self, workload: &Workload) -> Option<Draft> {
         match &mut self.kind {
             Kind::Mix(draw) => {
                 let command = workload.mix.pick(self.random.bits() as u32);
@@ -120,7 +120,7 @@ impl RequestSource {
     /// The next request for one endpoint. `None` when there are no more, or none of its keys
     /// occurs.
     #[inline]
-    pub fn draw_for(
+    pub(crate) fn draw_for(
         &mut self,
         workload: &Workload,
         routes: &Routes,
@@ -147,7 +147,7 @@ impl RequestSource {
     /// Turns a draft into a request: writes its keys to `keys`, whose length is that of a multiget,
     /// and returns the number of keys. The request must be sent: its write counts as in flight.
     #[inline]
-    pub fn complete(
+    pub(crate) fn complete(
         &mut self,
         workload: &Workload,
         routes: &Routes,
@@ -190,7 +190,7 @@ impl RequestSource {
     }
 
     /// Moves drafts to the new endpoints of their keys.
-    pub fn reroute(&mut self, workload: &Workload, routes: &Routes) {
+    pub(crate) fn reroute(&mut self, workload: &Workload, routes: &Routes) {
         let count = routes.endpoints().len();
         let drafts = std::mem::replace(&mut self.aside, vec![VecDeque::new(); count]);
         for draft in drafts.into_iter().flatten() {
@@ -204,14 +204,14 @@ impl RequestSource {
     }
 
     /// Repeats a lost request if this job must be complete.
-    pub fn lost(&mut self, command: WorkloadCommand, key: u64) {
+    pub(crate) fn lost(&mut self, command: WorkloadCommand, key: u64) {
         if let Kind::Once { again, .. } = &mut self.kind {
             again.push_back((command, key));
         }
     }
 
     /// Whether [`RequestSource::draw`] would yield nothing and nothing is set aside.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match &self.kind {
             Kind::Mix(_) => false,
             Kind::Once { keys, again, .. } => {
@@ -222,7 +222,7 @@ impl RequestSource {
 
     /// The exptime of the next set, in seconds.
     #[inline]
-    pub fn ttl_seconds(&mut self, workload: &Workload) -> u32 {
+    pub(crate) fn ttl_seconds(&mut self, workload: &Workload) -> u32 {
         match workload.ttl_seconds {
             Sizes::Fixed(seconds) => seconds as u32,
             ref seconds => seconds.pick(self.random.bits()) as u32,
@@ -232,7 +232,7 @@ impl RequestSource {
 
 /// The endpoint of a draft's key. Counters have separate keys.
 #[inline]
-pub fn endpoint_of(workload: &Workload, routes: &Routes, (command, key): Draft) -> usize {
+pub(crate) fn endpoint_of(workload: &Workload, routes: &Routes, (command, key): Draft) -> usize {
     let mut spelled = [0; KEY_BYTES_MAX];
     routes.endpoint(match command {
         WorkloadCommand::Incr | WorkloadCommand::Create => {

@@ -9,7 +9,7 @@ use crate::run::{self, Measured};
 use crate::workload::Workload;
 
 /// Runs `sweep`: a list of rates, or tenths of the peak.
-pub fn run(sweep: &args::Sweep) -> Result<(), Error> {
+pub(crate) fn run(sweep: &args::Sweep) -> Result<(), Error> {
     let mut document = Document::new("sweep");
     report::check(sweep.common.output.files())?;
     let common = &sweep.common;
@@ -34,7 +34,7 @@ pub fn run(sweep: &args::Sweep) -> Result<(), Error> {
 }
 
 /// Workload and plan described by the flags, after writing every key if requested.
-pub fn prepared(common: &args::Common) -> Result<(Workload, Plan), Error> {
+pub(crate) fn prepared(common: &args::Common) -> Result<(Workload, Plan), Error> {
     let workload = run::workload(&common.workload)?;
     let plan = run::plan(&common.target, &common.load)?;
     run::prepare(&plan, &workload, common.load.populate)?;
@@ -42,7 +42,7 @@ pub fn prepared(common: &args::Common) -> Result<(Workload, Plan), Error> {
 }
 
 /// One run at `rate` requests per second.
-pub fn trial(
+pub(crate) fn trial(
     common: &args::Common,
     plan: &Plan,
     workload: &Workload,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// A time with its unit: 500us, 20ms, 5s.
-pub fn parse_span(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_span(text: &str) -> Result<Duration, String> {
     let split = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
     let number: f64 = text[..split].parse().map_err(|_| format!("{text:?} is not a time"))?;
     let unit = match &text[split..] {
@@ -18,7 +18,7 @@ pub fn parse_span(text: &str) -> Result<Duration, String> {
 }
 
 /// Microseconds as a person reads them.
-pub fn span(micros: f64) -> String {
+pub(crate) fn span(micros: f64) -> String {
     match micros {
         0.0..10.0 => format!("{micros:.2}µs"),
         10.0..1e3 => format!("{micros:.1}µs"),

@@ -23,7 +23,11 @@ use crate::process::CpuTime;
 const CHECK_NS: u64 = 100_000_000;
 
 /// Runs one thread of a phase.
-pub fn run(shared: &Shared, thread: usize, notes: &Sender<Note>) -> io::Result<ThreadResult> {
+pub(crate) fn run(
+    shared: &Shared,
+    thread: usize,
+    notes: &Sender<Note>,
+) -> io::Result<ThreadResult> {
     core_affinity::set_for_current(core_affinity::CoreId { id: shared.plan.cpus[thread] });
     let connected = connect(shared, thread);
     let _ = notes.send(match &connected {

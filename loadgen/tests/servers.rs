@@ -3,7 +3,6 @@
 #[path = "servers/mod.rs"]
 mod servers;
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
@@ -116,8 +115,7 @@ fn what_is_not_verified_does_not_fail() {
 
 #[test]
 fn nobody_at_the_address_is_one_sentence() {
-    let free = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound");
-    for address in [free.to_string(), temporary("none.sock").display().to_string()] {
+    for address in [servers::free_address(), temporary("none.sock").display().to_string()] {
         let output = ringload(&["run", "--address", &address, "--closed"]);
         let words = words(&output);
         assert_eq!(output.status.code(), Some(1), "{words}");

@@ -5,7 +5,7 @@
 //! measures every server once, in an order that reverses from round to round, ratios are formed
 //! within a round, and the median over rounds is reported with its extremes.
 
-pub mod rows;
+pub(crate) mod rows;
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use ringlane_client::discovery::Directory;
 use rows::{Goal, Row};
 
 /// Runs the command.
-pub fn run(compare: &args::Compare) -> Result<(), Error> {
+pub(crate) fn run(compare: &args::Compare) -> Result<(), Error> {
     let mut document = Document::new("compare");
     report::check(compare.common.output.files().chain(&compare.markdown))?;
     let specs: Vec<ServerSpec> =

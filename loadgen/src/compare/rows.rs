@@ -18,7 +18,7 @@ use crate::workload::mix::Mix;
 
 /// One workload to compare servers under.
 #[derive(Clone, Debug)]
-pub struct Row {
+pub(crate) struct Row {
     /// Its name.
     pub name: String,
     /// The workload.
@@ -65,7 +65,7 @@ struct Line {
 /// A goal for a ratio, spelled `cpu:pogocache<=0.90`. A `*` at the end of the server's name matches
 /// any suffix.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Goal {
+pub(crate) struct Goal {
     /// As spelled.
     pub text: String,
     /// Which ratio.
@@ -77,7 +77,7 @@ pub struct Goal {
 
 /// A ratio of two servers' figures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Metric {
+pub(crate) enum Metric {
     /// Server CPU time per request.
     Cpu,
     /// Requests per second.
@@ -92,7 +92,7 @@ pub enum Metric {
 
 impl Metric {
     /// This metric among the ratios.
-    pub fn of(self, ratios: &Ratios) -> Option<Spread> {
+    pub(crate) fn of(self, ratios: &Ratios) -> Option<Spread> {
         match self {
             Metric::Cpu => ratios.cpu,
             Metric::Rate => Some(ratios.rate),
@@ -105,7 +105,7 @@ impl Metric {
 
 impl Goal {
     /// Whether it applies to this server.
-    pub fn is_about(&self, server: &str) -> bool {
+    pub(crate) fn is_about(&self, server: &str) -> bool {
         match self.server.strip_suffix('*') {
             Some(beginning) => server.starts_with(beginning),
             None => self.server == server,
@@ -113,7 +113,7 @@ impl Goal {
     }
 
     /// Whether a ratio reaches it.
-    pub fn holds(&self, ratio: f64) -> bool {
+    pub(crate) fn holds(&self, ratio: f64) -> bool {
         if self.at_most { ratio <= self.bound } else { ratio >= self.bound }
     }
 }
@@ -148,7 +148,7 @@ impl FromStr for Goal {
 
 impl Row {
     /// The single row described by the command's own flags.
-    pub fn of(compare: &args::Compare) -> Self {
+    pub(crate) fn of(compare: &args::Compare) -> Self {
         Self {
             name: "as asked".into(),
             workload: compare.common.workload.clone(),
@@ -164,7 +164,7 @@ impl Row {
 }
 
 /// Reads a table. Duration and generator are the command's; the workload is the line's.
-pub fn read(path: &Path, compare: &args::Compare) -> Result<Vec<Row>, Error> {
+pub(crate) fn read(path: &Path, compare: &args::Compare) -> Result<Vec<Row>, Error> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| Error::Setup(format!("cannot read {}: {error}", path.display())))?;
     let mut rows = Vec::new();

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// A chart with one line per series.
-pub struct Chart<'a> {
+pub(crate) struct Chart<'a> {
     /// What it shows.
     pub title: &'a str,
     /// The horizontal axis.
@@ -15,7 +15,7 @@ pub struct Chart<'a> {
 }
 
 /// One axis.
-pub struct Axis<'a> {
+pub(crate) struct Axis<'a> {
     /// Its label.
     pub label: &'a str,
     /// How values are spread along it.
@@ -26,7 +26,7 @@ pub struct Axis<'a> {
 
 /// How values are spread along an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scale {
+pub(crate) enum Scale {
     /// Evenly, from zero.
     Linear,
     /// Evenly in powers of ten. Values must be above 0.
@@ -36,7 +36,7 @@ pub enum Scale {
 }
 
 /// One line.
-pub struct Series {
+pub(crate) struct Series {
     /// Its name in the legend.
     pub name: String,
     /// Its points, in order.
@@ -71,7 +71,7 @@ struct Placed {
 
 impl Chart<'_> {
     /// The chart as an `<svg>` element; a sentence if there is nothing to draw.
-    pub fn svg(&self) -> String {
+    pub(crate) fn svg(&self) -> String {
         let usable = |&(x, y): &(f64, f64)| self.x.scale.takes(x) && self.y.scale.takes(y);
         let points = || self.series.iter().flat_map(|series| &series.points).filter(|p| usable(p));
         if points().next().is_none() {
@@ -262,7 +262,7 @@ impl Placed {
 }
 
 /// Text that HTML takes as text.
-pub fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

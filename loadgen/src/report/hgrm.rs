@@ -5,7 +5,7 @@ use std::fmt::Write;
 use hdrhistogram::Histogram;
 
 /// Percentile by percentile, finer towards the tail. `notes` become comments at the end.
-pub fn text(histogram: &Histogram<u64>, notes: &[&str]) -> String {
+pub(crate) fn text(histogram: &Histogram<u64>, notes: &[&str]) -> String {
     let millis = |ns: f64| ns / 1e6;
     let mut out = String::from("       Value     Percentile TotalCount 1/(1-Percentile)\n\n");
     let mut last = None;

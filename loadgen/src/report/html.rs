@@ -27,7 +27,7 @@ dt { color: var(--dim); }
 ";
 
 /// The page of one or more documents.
-pub fn page(documents: &[Document]) -> String {
+pub(crate) fn page(documents: &[Document]) -> String {
     let mut out =
         String::from("<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n");
     out.push_str("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n");

@@ -9,7 +9,7 @@ use crate::results::summary::SecondSummary;
 use crate::units;
 
 /// The view of one phase.
-pub struct LiveView {
+pub(crate) struct LiveView {
     rate: Option<f64>,
     shown: bool,
     terminal: bool,
@@ -23,7 +23,7 @@ const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█']
 
 impl LiveView {
     /// A view of a phase that follows `plan`; on a `terminal` it is redrawn in place.
-    pub fn new(plan: &Plan, shown: bool, terminal: bool) -> Self {
+    pub(crate) fn new(plan: &Plan, shown: bool, terminal: bool) -> Self {
         let rate = match plan.pace {
             LoadMode::Open { rate, .. } => Some(rate),
             LoadMode::Closed => None,
@@ -32,7 +32,7 @@ impl LiveView {
     }
 
     /// Shows one second more.
-    pub fn show(&mut self, moment: &Moment) {
+    pub(crate) fn show(&mut self, moment: &Moment) {
         if !self.shown {
             return;
         }
@@ -54,7 +54,7 @@ impl LiveView {
     }
 
     /// Takes the block off the screen.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         if self.drawn > 0 {
             eprint!("\x1b[{}A\x1b[J", self.drawn);
             self.drawn = 0;

@@ -7,7 +7,7 @@ use crate::results::document::Document;
 use crate::units;
 
 /// One row for the terminal.
-pub fn row_as_text(row: &RowResult) -> String {
+pub(crate) fn row_as_text(row: &RowResult) -> String {
     let mut out = format!("{}\n", row.name);
     for figures in &row.servers {
         let cpu = figures.cpu_micros.map_or(String::new(), |cpu| format!("{:.3}", cpu.median));
@@ -43,7 +43,7 @@ pub fn row_as_text(row: &RowResult) -> String {
 }
 
 /// The whole comparison as a page.
-pub fn page(document: &Document, comparison: &Comparison) -> String {
+pub(crate) fn page(document: &Document, comparison: &Comparison) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "# Comparison, {}\n", document.date);
     let _ = writeln!(out, "Host: {}\n", document.host.sentence());

@@ -1,11 +1,11 @@
 //! Results for people and programs.
 
-pub mod chart;
-pub mod hgrm;
-pub mod html;
-pub mod live;
-pub mod markdown;
-pub mod text;
+pub(crate) mod chart;
+pub(crate) mod hgrm;
+pub(crate) mod html;
+pub(crate) mod live;
+pub(crate) mod markdown;
+pub(crate) mod text;
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::results::document::{Document, SCHEMA_VERSION};
 
 /// Finds files that could not be written before any load, rather than when its results are there.
-pub fn check<'p>(paths: impl IntoIterator<Item = &'p PathBuf>) -> Result<(), Error> {
+pub(crate) fn check<'p>(paths: impl IntoIterator<Item = &'p PathBuf>) -> Result<(), Error> {
     for path in paths {
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let words = match directory.unwrap_or(Path::new(".")) {
@@ -28,7 +28,7 @@ pub fn check<'p>(paths: impl IntoIterator<Item = &'p PathBuf>) -> Result<(), Err
 }
 
 /// Writes the files that were asked for.
-pub fn write(output: &OutputArgs, document: &Document) -> Result<(), Error> {
+pub(crate) fn write(output: &OutputArgs, document: &Document) -> Result<(), Error> {
     if let Some(path) = &output.json {
         let json = serde_json::to_string_pretty(document).expect("plain data becomes JSON");
         file(path, &(json + "\n"))?;
@@ -63,13 +63,13 @@ fn numbered(path: &Path, number: usize) -> PathBuf {
 }
 
 /// Writes a file, or says which one could not be written.
-pub fn file(path: &Path, text: &str) -> Result<(), Error> {
+pub(crate) fn file(path: &Path, text: &str) -> Result<(), Error> {
     std::fs::write(path, text)
         .map_err(|error| Error::Setup(format!("cannot write {}: {error}", path.display())))
 }
 
 /// The command `report`: text, and a page if asked for, of results kept as JSON.
-pub fn run(report: &args::ReportArgs) -> Result<(), Error> {
+pub(crate) fn run(report: &args::ReportArgs) -> Result<(), Error> {
     let mut documents = Vec::new();
     for path in &report.files {
         let failed =

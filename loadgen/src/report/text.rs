@@ -6,7 +6,7 @@ use crate::results::summary::{Percentiles, SecondSummary, Summary};
 use crate::units;
 
 /// A run as a small table and a few lines.
-pub fn summary(run: &Summary) -> String {
+pub(crate) fn summary(run: &Summary) -> String {
     let mut out = String::new();
     let load = &run.load;
     let pace = match (load.rate, &load.arrival) {
@@ -99,7 +99,7 @@ fn costs(run: &Summary, out: &mut String) {
 }
 
 /// One second of a run.
-pub fn second(second: &SecondSummary, rate: Option<f64>) -> String {
+pub(crate) fn second(second: &SecondSummary, rate: Option<f64>) -> String {
     let hits = match second.hit_ratio {
         Some(ratio) => format!("  hits {:.1} %", 100.0 * ratio),
         None => String::new(),
@@ -125,7 +125,7 @@ pub fn second(second: &SecondSummary, rate: Option<f64>) -> String {
 }
 
 /// The heads of the columns.
-pub fn sweep_header() -> String {
+pub(crate) fn sweep_header() -> String {
     format!(
         "{:>12}{:>12}{:>10}{:>10}{:>10}{:>10}{:>20}{:>8}",
         "asked/s", "reached/s", "p50", "p99", "p99.9", "max", "server CPU µs/req", "errors"
@@ -133,7 +133,7 @@ pub fn sweep_header() -> String {
 }
 
 /// A run at one rate.
-pub fn sweep_line(run: &Summary) -> String {
+pub(crate) fn sweep_line(run: &Summary) -> String {
     let cpu = run.server_cpu.map_or("-".into(), |cpu| format!("{:.3}", cpu.micros_per_request));
     let mut line = format!(
         "{:>12.0}{:>12.0}{:>10}{:>10}{:>10}{:>10}{cpu:>20}{:>8}",

@@ -6,7 +6,7 @@ use super::summary::Summary;
 
 /// The result: a table of workloads by servers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// Rounds measured.
     pub rounds: usize,
     /// The servers, the one of interest first: name, and address or command.
@@ -17,7 +17,7 @@ pub struct Comparison {
 
 /// One workload on all servers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RowResult {
+pub(crate) struct RowResult {
     /// The workload's name.
     pub name: String,
     /// Each server's figures.
@@ -32,7 +32,7 @@ pub struct RowResult {
 
 /// Figures of one server in one workload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Figures {
+pub(crate) struct Figures {
     /// The server.
     pub server: String,
     /// Requests per second.
@@ -51,7 +51,7 @@ pub struct Figures {
 
 /// The first server's figures divided by another's, round by round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Ratios {
+pub(crate) struct Ratios {
     /// The other server.
     pub against: String,
     /// Requests per second: more is better.
@@ -68,7 +68,7 @@ pub struct Ratios {
 
 /// A median over rounds with its extremes.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Spread {
+pub(crate) struct Spread {
     /// The middle one (the mean of the middle two).
     pub median: f64,
     /// The smallest.
@@ -79,7 +79,7 @@ pub struct Spread {
 
 /// A goal and its outcome.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct GoalResult {
+pub(crate) struct GoalResult {
     /// The goal as written.
     pub goal: String,
     /// The ratio that counts.
@@ -90,7 +90,7 @@ pub struct GoalResult {
 
 impl Spread {
     /// Of at least one value.
-    pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
+    pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
         let (low, high) = (*values.first()?, *values.last()?);
@@ -103,14 +103,14 @@ impl Spread {
     }
 
     /// Of one figure, which every round has.
-    pub fn each<T>(rounds: &[T], figure: impl Fn(&T) -> f64) -> Self {
+    pub(crate) fn each<T>(rounds: &[T], figure: impl Fn(&T) -> f64) -> Self {
         Self::of(rounds.iter().map(figure)).expect("there is at least one round")
     }
 }
 
 impl Figures {
     /// Of the rounds of one server.
-    pub fn of(rounds: &[Summary]) -> Self {
+    pub(crate) fn of(rounds: &[Summary]) -> Self {
         let cpu = rounds.iter().filter_map(|run| run.server_cpu);
         let per_key = rounds.iter().filter_map(Summary::cpu_micros_per_key);
         Self {
@@ -127,7 +127,7 @@ impl Figures {
 
 impl Ratios {
     /// Of the rounds of two servers, in pairs.
-    pub fn of(ours: &[Summary], theirs: &[Summary]) -> Self {
+    pub(crate) fn of(ours: &[Summary], theirs: &[Summary]) -> Self {
         let pairs: Vec<(&Summary, &Summary)> = ours.iter().zip(theirs).collect();
         let each = |figure: &dyn Fn(&Summary) -> f64| {
             Spread::each(&pairs, |(ours, theirs)| figure(ours) / figure(theirs))

@@ -8,11 +8,11 @@ use crate::host::{self, Host};
 
 /// Version of the JSON. It increases when a field changes its meaning or is removed; new fields do
 /// not count.
-pub const SCHEMA_VERSION: u32 = 1;
+pub(crate) const SCHEMA_VERSION: u32 = 1;
 
 /// All results of one invocation of the tool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Document {
+pub(crate) struct Document {
     /// [`SCHEMA_VERSION`].
     pub schema_version: u32,
     /// The sub-command: `run`, `sweep`, `saturate`, `compare`.
@@ -36,7 +36,7 @@ pub struct Document {
 
 impl Document {
     /// A document of this process, without runs.
-    pub fn new(kind: &str) -> Self {
+    pub(crate) fn new(kind: &str) -> Self {
         Self {
             schema_version: SCHEMA_VERSION,
             kind: kind.into(),

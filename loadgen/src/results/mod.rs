@@ -1,5 +1,5 @@
 //! Measurements as plain data: the content of the JSON files, and the source of the reports.
 
-pub mod comparison;
-pub mod document;
-pub mod summary;
+pub(crate) mod comparison;
+pub(crate) mod document;
+pub(crate) mod summary;

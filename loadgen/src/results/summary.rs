@@ -11,7 +11,7 @@ use crate::workload::Workload;
 
 /// One measured phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// Its name: an address, or a server's name in a comparison.
     pub name: String,
     /// The row of a comparison; empty otherwise.
@@ -66,7 +66,7 @@ pub struct Summary {
 
 /// The workload, in the words of the flags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct WorkloadFacts {
+pub(crate) struct WorkloadFacts {
     /// Shares of commands.
     pub mix: String,
     /// Number of keys.
@@ -91,7 +91,7 @@ pub struct WorkloadFacts {
 
 /// The load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct LoadFacts {
+pub(crate) struct LoadFacts {
     /// The server's address.
     pub address: String,
     /// The protocol spoken.
@@ -120,7 +120,7 @@ pub struct LoadFacts {
 
 /// Spans in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Percentiles {
+pub(crate) struct Percentiles {
     /// Arithmetic mean.
     pub mean: f64,
     /// Half of the requests.
@@ -139,7 +139,7 @@ pub struct Percentiles {
 
 /// One command and outcome.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClassSummary {
+pub(crate) struct ClassSummary {
     /// `get hit`, `set` and so on.
     pub name: String,
     /// Requests answered.
@@ -152,7 +152,7 @@ pub struct ClassSummary {
 
 /// CPU time in microseconds per request, and in total.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CpuSummary {
+pub(crate) struct CpuSummary {
     /// User and system time per request.
     pub micros_per_request: f64,
     /// User time per request.
@@ -165,7 +165,7 @@ pub struct CpuSummary {
 
 /// Faults of one kind.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct FaultSummary {
+pub(crate) struct FaultSummary {
     /// The kind.
     pub kind: String,
     /// How many.
@@ -176,7 +176,7 @@ pub struct FaultSummary {
 
 /// One second of a run.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct SecondSummary {
+pub(crate) struct SecondSummary {
     /// Its number, from 1.
     pub second: u64,
     /// Requests answered.
@@ -202,7 +202,12 @@ const WAITED: f64 = 0.1;
 
 impl Summary {
     /// Summarizes an outcome.
-    pub fn of(name: &str, plan: &Plan, workload: &Workload, outcome: &mut PhaseOutcome) -> Self {
+    pub(crate) fn of(
+        name: &str,
+        plan: &Plan,
+        workload: &Workload,
+        outcome: &mut PhaseOutcome,
+    ) -> Self {
         let seconds = outcome.window.as_secs_f64();
         let totals = outcome.totals;
         let all = outcome.recorder.sum(|_| true);
@@ -266,14 +271,14 @@ impl Summary {
     }
 
     /// CPU time of the server per key in microseconds, if all requests were multigets.
-    pub fn cpu_micros_per_key(&self) -> Option<f64> {
+    pub(crate) fn cpu_micros_per_key(&self) -> Option<f64> {
         let only = self.classes.iter().all(|class| class.name.starts_with("multiget"));
         let cpu = self.server_cpu?;
         (only && self.keys_per_second > 0.0).then(|| cpu.cpus * 1e6 / self.keys_per_second)
     }
 
     /// Its name in charts.
-    pub fn label(&self) -> String {
+    pub(crate) fn label(&self) -> String {
         match self.load.rate {
             Some(rate) if !self.name.ends_with("/s") => format!("{} at {rate:.0}/s", self.name),
             _ => self.name.clone(),
@@ -281,7 +286,7 @@ impl Summary {
     }
 
     /// A latency at a percentile that [`Percentiles`] names, in microseconds.
-    pub fn percentile(&self, percentile: f64) -> Option<f64> {
+    pub(crate) fn percentile(&self, percentile: f64) -> Option<f64> {
         self.latency.at(percentile)
     }
 }
@@ -335,7 +340,7 @@ fn distribution(latency: &Histogram<u64>) -> Vec<(f64, f64)> {
 
 impl Percentiles {
     /// Of a histogram of nanoseconds.
-    pub fn of(histogram: &Histogram<u64>) -> Self {
+    pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| micros(histogram.value_at_quantile(quantile));
         Self {
             mean: histogram.mean() / 1e3,
@@ -349,7 +354,7 @@ impl Percentiles {
     }
 
     /// The span at a percentile that is among the fields.
-    pub fn at(&self, percentile: f64) -> Option<f64> {
+    pub(crate) fn at(&self, percentile: f64) -> Option<f64> {
         [
             (50.0, self.p50),
             (90.0, self.p90),
@@ -366,7 +371,7 @@ impl Percentiles {
 
 impl SecondSummary {
     /// Of a moment of a phase.
-    pub fn of(moment: &crate::phase::Moment) -> Self {
+    pub(crate) fn of(moment: &crate::phase::Moment) -> Self {
         let at = |quantile| micros(moment.latency.value_at_quantile(quantile));
         Self {
             second: moment.second,

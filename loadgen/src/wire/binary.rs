@@ -17,7 +17,7 @@ use crate::workload::{Wanted, Workload};
 
 /// Appends a request.
 #[inline]
-pub fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>) {
+pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>) {
     let Wanted { key: number, version } = request.keys[0];
     let opaque = number as u32;
     let mut spelled = [0; KEY_BYTES_MAX];
@@ -59,7 +59,7 @@ pub fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>)
 
 /// Reads an answer. See [`AnswerDecoder::next`].
 #[inline]
-pub fn decode(
+pub(crate) fn decode(
     decoder: &mut AnswerDecoder,
     workload: &Workload,
     asked: &Asked<'_>,

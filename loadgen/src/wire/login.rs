@@ -7,7 +7,7 @@ use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::{Opcode, Status, login_value};
 
 /// Appends the request.
-pub fn encode(protocol: Protocol, login: &Login, out: &mut Vec<u8>) {
+pub(crate) fn encode(protocol: Protocol, login: &Login, out: &mut Vec<u8>) {
     let Login { user, password } = login;
     let bulk = |word: &str| format!("${}\r\n{word}\r\n", word.len());
     match protocol {
@@ -29,7 +29,7 @@ pub fn encode(protocol: Protocol, login: &Login, out: &mut Vec<u8>) {
 
 /// Reads the answer: its length, or `None` if it has not wholly arrived. Any but that to a right password is
 /// trouble.
-pub fn decode(protocol: Protocol, input: &[u8]) -> Result<Option<usize>, Trouble> {
+pub(crate) fn decode(protocol: Protocol, input: &[u8]) -> Result<Option<usize>, Trouble> {
     let refused = || Trouble::Unspoken {
         expected: "a welcome (is the password right, and does the server want one?)",
         received: shown(input),

@@ -5,13 +5,13 @@
 //! this request is an error too. Values are checked in place and in pieces as their bytes arrive,
 //! so that a long value is never assembled.
 
-pub mod binary;
-pub mod login;
-pub mod meta;
-pub mod redis;
+pub(crate) mod binary;
+pub(crate) mod login;
+pub(crate) mod meta;
+pub(crate) mod redis;
 #[cfg(test)]
 mod tests;
-pub mod text;
+pub(crate) mod text;
 
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::values::{Check, HEAD_BYTES, Mismatch, shown};
@@ -19,7 +19,7 @@ use crate::workload::{Verify, Wanted, Workload};
 
 /// A protocol a server may be loaded through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     /// memcached's classic text commands.
     Text,
     /// memcached's meta commands.
@@ -32,7 +32,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// The name used in flags and reports.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Protocol::Text => "text",
             Protocol::Meta => "meta",
@@ -44,7 +44,7 @@ impl Protocol {
 
 /// One request to be written.
 #[derive(Clone, Copy, Debug)]
-pub struct WireRequest<'a> {
+pub(crate) struct WireRequest<'a> {
     /// What to do.
     pub command: WorkloadCommand,
     /// The key; the keys of a multiget.
@@ -55,7 +55,7 @@ pub struct WireRequest<'a> {
 
 /// What came back for one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AnswerOutcome {
+pub(crate) enum AnswerOutcome {
     /// The server did what was asked. For reads: this many keys were there.
     Hit(u32),
     /// A key was not there: get, delete, incr.
@@ -66,7 +66,7 @@ pub enum AnswerOutcome {
 
 /// What the bytes at hand yielded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Decoded {
+pub(crate) enum Decoded {
     /// The answer is not complete. `consumed` bytes are done with; the others must be shown again,
     /// with more behind them.
     More {
@@ -84,7 +84,7 @@ pub enum Decoded {
 
 /// An answer that must not be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub(crate) enum Trouble {
     /// The other side does not speak the protocol, or lost its place in it.
     Unspoken {
         /// What was expected.
@@ -98,7 +98,7 @@ pub enum Trouble {
 
 /// A wrong answer with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrongAnswer {
+pub(crate) struct WrongAnswer {
     /// The key that was asked for.
     pub key: String,
     /// What is wrong, in a few words.
@@ -111,7 +111,7 @@ pub struct WrongAnswer {
 
 /// The reader of one connection's answers: where it stands inside one.
 #[derive(Clone, Debug, Default)]
-pub struct AnswerDecoder {
+pub(crate) struct AnswerDecoder {
     stage: Stage,
     check: Option<Check>,
     /// Bytes of the value that have not arrived.
@@ -135,7 +135,7 @@ enum Stage {
 
 /// The answer a decoder reads: to which request.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub(crate) struct Asked<'a> {
     /// What was asked.
     pub command: WorkloadCommand,
     /// Of these keys.
@@ -147,7 +147,7 @@ const LINE_BYTES_MAX: usize = 2048;
 
 /// Appends a request to `out`.
 #[inline]
-pub fn encode(
+pub(crate) fn encode(
     protocol: Protocol,
     workload: &Workload,
     request: &WireRequest<'_>,
@@ -164,7 +164,7 @@ pub fn encode(
 impl AnswerDecoder {
     /// Reads the answer to `asked` from `input`, which begins where the last call left off.
     #[inline]
-    pub fn next(
+    pub(crate) fn next(
         &mut self,
         protocol: Protocol,
         workload: &Workload,

@@ -9,7 +9,7 @@ use crate::workload::{Wanted, Workload};
 
 /// Appends a request.
 #[inline]
-pub fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>) {
+pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>) {
     let Wanted { key, version } = request.keys[0];
     match request.command {
         WorkloadCommand::Get => {
@@ -53,7 +53,7 @@ pub fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>)
 
 /// Reads an answer. See [`AnswerDecoder::next`].
 #[inline]
-pub fn decode(
+pub(crate) fn decode(
     decoder: &mut AnswerDecoder,
     workload: &Workload,
     asked: &Asked<'_>,

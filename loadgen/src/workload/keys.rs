@@ -7,14 +7,14 @@
 use std::fmt;
 
 /// Longest key in bytes, memcached's limit.
-pub const KEY_BYTES_MAX: usize = 250;
+pub(crate) const KEY_BYTES_MAX: usize = 250;
 
 /// How many digits are ever written; numbers stay below 10^16.
 const DIGITS_MAX: usize = 16;
 
 /// The keys of a workload: numbers 0 to `count` - 1 with their spelling.
 #[derive(Clone, Debug)]
-pub struct KeySpace {
+pub(crate) struct KeySpace {
     count: u64,
     /// The key of number 0.
     template: Vec<u8>,
@@ -25,7 +25,7 @@ pub struct KeySpace {
 
 /// Why a set of keys cannot be spelled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeysError {
+pub(crate) enum KeysError {
     /// No key at all, or more than can be numbered.
     Count(u64),
     /// Prefix and digits do not fit into the asked length.
@@ -56,7 +56,7 @@ impl fmt::Display for KeysError {
 
 impl KeySpace {
     /// `count` keys of exactly `key_bytes` bytes that begin with `prefix`.
-    pub fn new(count: u64, prefix: &str, key_bytes: usize) -> Result<Self, KeysError> {
+    pub(crate) fn new(count: u64, prefix: &str, key_bytes: usize) -> Result<Self, KeysError> {
         if count == 0 || count > 1_000_000_000_000_000 {
             return Err(KeysError::Count(count));
         }
@@ -80,33 +80,33 @@ impl KeySpace {
     }
 
     /// How many keys there are.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// The length of every key in bytes.
     #[inline]
-    pub fn key_bytes(&self) -> usize {
+    pub(crate) fn key_bytes(&self) -> usize {
         self.template.len()
     }
 
     /// Appends the key of `number`.
     #[inline]
-    pub fn write(&self, number: u64, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, number: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.template);
         self.patch(number, out);
     }
 
     /// Appends the counter key of `number`.
     #[inline]
-    pub fn write_counter(&self, number: u64, out: &mut Vec<u8>) {
+    pub(crate) fn write_counter(&self, number: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.counter_template);
         self.patch(number, out);
     }
 
     /// The key of `number`, written into `room`.
     #[inline]
-    pub fn spell<'r>(&self, number: u64, room: &'r mut [u8; KEY_BYTES_MAX]) -> &'r [u8] {
+    pub(crate) fn spell<'r>(&self, number: u64, room: &'r mut [u8; KEY_BYTES_MAX]) -> &'r [u8] {
         let key = &mut room[..self.template.len()];
         key.copy_from_slice(&self.template);
         self.patch(number, key);
@@ -115,7 +115,11 @@ impl KeySpace {
 
     /// The counter key of `number`, written into `room`.
     #[inline]
-    pub fn spell_counter<'r>(&self, number: u64, room: &'r mut [u8; KEY_BYTES_MAX]) -> &'r [u8] {
+    pub(crate) fn spell_counter<'r>(
+        &self,
+        number: u64,
+        room: &'r mut [u8; KEY_BYTES_MAX],
+    ) -> &'r [u8] {
         let key = &mut room[..self.counter_template.len()];
         key.copy_from_slice(&self.counter_template);
         self.patch(number, key);
@@ -124,7 +128,7 @@ impl KeySpace {
 
     /// Whether `bytes` is the key of `number`.
     #[inline]
-    pub fn is(&self, number: u64, bytes: &[u8]) -> bool {
+    pub(crate) fn is(&self, number: u64, bytes: &[u8]) -> bool {
         let split = self.template.len() - self.digits;
         bytes.len() == self.template.len()
             && bytes[split..] == sixteen_digits(number)[DIGITS_MAX - self.digits..]
@@ -132,14 +136,14 @@ impl KeySpace {
     }
 
     /// The key as text, for messages.
-    pub fn name(&self, number: u64) -> String {
+    pub(crate) fn name(&self, number: u64) -> String {
         let mut key = Vec::new();
         self.write(number, &mut key);
         String::from_utf8_lossy(&key).into_owned()
     }
 
     /// The counter key as text, for messages.
-    pub fn counter_name(&self, number: u64) -> String {
+    pub(crate) fn counter_name(&self, number: u64) -> String {
         let mut key = Vec::new();
         self.write_counter(number, &mut key);
         String::from_utf8_lossy(&key).into_owned()

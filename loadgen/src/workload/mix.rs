@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// What a request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WorkloadCommand {
+pub(crate) enum WorkloadCommand {
     /// Read one key.
     Get,
     /// Write one key.
@@ -22,7 +22,7 @@ pub enum WorkloadCommand {
 
 impl WorkloadCommand {
     /// All of them, in the order of reports.
-    pub const ALL: [WorkloadCommand; 6] = [
+    pub(crate) const ALL: [WorkloadCommand; 6] = [
         WorkloadCommand::Get,
         WorkloadCommand::Set,
         WorkloadCommand::Delete,
@@ -32,7 +32,7 @@ impl WorkloadCommand {
     ];
 
     /// Those a mix may name.
-    pub const MIXED: [WorkloadCommand; 5] = [
+    pub(crate) const MIXED: [WorkloadCommand; 5] = [
         WorkloadCommand::Get,
         WorkloadCommand::Set,
         WorkloadCommand::Delete,
@@ -41,7 +41,7 @@ impl WorkloadCommand {
     ];
 
     /// The name used in flags and reports.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             WorkloadCommand::Get => "get",
             WorkloadCommand::Set => "set",
@@ -55,7 +55,7 @@ impl WorkloadCommand {
 
 /// Shares of commands, spelled `get=90,set=10`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mix {
+pub(crate) struct Mix {
     weights: [u32; WorkloadCommand::MIXED.len()],
     /// Random numbers below the n-th threshold and not below an earlier one pick command n.
     thresholds: [u32; WorkloadCommand::MIXED.len()],
@@ -64,7 +64,7 @@ pub struct Mix {
 impl Mix {
     /// The command that 32 random bits pick.
     #[inline]
-    pub fn pick(&self, bits: u32) -> WorkloadCommand {
+    pub(crate) fn pick(&self, bits: u32) -> WorkloadCommand {
         for (command, threshold) in WorkloadCommand::MIXED.iter().zip(self.thresholds) {
             if bits <= threshold && threshold > 0 {
                 return *command;
@@ -74,12 +74,12 @@ impl Mix {
     }
 
     /// The weight of a command, 0 when it does not occur.
-    pub fn weight(&self, command: WorkloadCommand) -> u32 {
+    pub(crate) fn weight(&self, command: WorkloadCommand) -> u32 {
         self.weights[command as usize]
     }
 
     /// Whether any command writes values, so that a read can be too old.
-    pub fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         self.weight(WorkloadCommand::Set) + self.weight(WorkloadCommand::Delete) > 0
     }
 }

@@ -1,11 +1,11 @@
 //! The workload: keys, values, commands and their shares.
 
-pub mod keys;
-pub mod mix;
-pub mod popularity;
-pub mod sizes;
-pub mod values;
-pub mod versions;
+pub(crate) mod keys;
+pub(crate) mod mix;
+pub(crate) mod popularity;
+pub(crate) mod sizes;
+pub(crate) mod values;
+pub(crate) mod versions;
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use versions::Versions;
 
 /// A workload, shared by all threads of a run.
 #[derive(Clone, Debug)]
-pub struct Workload {
+pub(crate) struct Workload {
     /// The keys.
     pub keys: KeySpace,
     /// Their values.
@@ -46,18 +46,18 @@ pub struct Workload {
 impl Workload {
     /// The stamp of this run's `version`-th write of a key.
     #[inline]
-    pub fn stamp(&self, version: u64) -> Stamp {
+    pub(crate) fn stamp(&self, version: u64) -> Stamp {
         Stamp { writer: self.writer, version: version as u32 }
     }
 
     /// Whether `incr` occurs, so that there are counters.
-    pub fn counts(&self) -> bool {
+    pub(crate) fn counts(&self) -> bool {
         self.mix.weight(WorkloadCommand::Incr) > 0
     }
 
     /// A request for `key` is about to be sent: what its answer will be checked against.
     #[inline]
-    pub fn wanted(&self, command: WorkloadCommand, key: u64) -> Wanted {
+    pub(crate) fn wanted(&self, command: WorkloadCommand, key: u64) -> Wanted {
         let Some(versions) = &self.versions else { return Wanted { key, version: 0 } };
         let version = match command {
             WorkloadCommand::Get | WorkloadCommand::Multiget => u64::from(versions.floor(key)),
@@ -70,14 +70,14 @@ impl Workload {
 
     /// A set or delete was answered.
     #[inline]
-    pub fn written(&self, key: u64) {
+    pub(crate) fn written(&self, key: u64) {
         if let Some(versions) = &self.versions {
             versions.end_write(key);
         }
     }
 
     /// An increment was answered: with a value above `wanted`, or not.
-    pub fn counted(&self, wanted: &Wanted, value: u64) -> bool {
+    pub(crate) fn counted(&self, wanted: &Wanted, value: u64) -> bool {
         match &self.versions {
             Some(versions) => {
                 versions.counted(wanted.key, value);
@@ -88,7 +88,7 @@ impl Workload {
     }
 
     /// An increment has missed.
-    pub fn counter_lost(&self, counter: u64) {
+    pub(crate) fn counter_lost(&self, counter: u64) {
         if let Some(versions) = &self.versions {
             versions.counter_lost(counter);
         }
@@ -96,7 +96,7 @@ impl Workload {
 
     /// What is wrong with a value of this stamp in answer to `wanted`, if anything.
     #[inline]
-    pub fn stale(&self, wanted: &Wanted, stamp: Stamp) -> Option<String> {
+    pub(crate) fn stale(&self, wanted: &Wanted, stamp: Stamp) -> Option<String> {
         let versions = self.versions.as_ref()?;
         let own = stamp.writer == self.writer;
         let (version, floor) = (u64::from(stamp.version), wanted.version);
@@ -118,7 +118,7 @@ impl Workload {
 /// A key of a request. `version` is what a write writes, the oldest that a read may see, or what
 /// an increment must exceed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// The key's number.
     pub key: u64,
     /// The version, by command.
@@ -127,7 +127,7 @@ pub struct Wanted {
 
 /// How strictly answers are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Verify {
+pub(crate) enum Verify {
     /// Values must be the key's, and not older than the last write that was acknowledged before the
     /// request. No one else may write the keys.
     Full,
@@ -138,11 +138,11 @@ pub enum Verify {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A small workload for tests.
-    pub fn workload(keys: u64) -> Workload {
+    pub(crate) fn workload(keys: u64) -> Workload {
         Workload {
             keys: KeySpace::new(keys, "key:", 16).expect("short"),
             values: Values::new(Sizes::Fixed(32)),

@@ -12,7 +12,7 @@ use crate::random::Random;
 
 /// How requests spread over the keys.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Popularity {
+pub(crate) enum Popularity {
     /// Every key alike.
     Uniform,
     /// The key of rank r (from 1) is requested in proportion to 1 / r^exponent.
@@ -75,7 +75,7 @@ impl fmt::Display for Popularity {
 
 /// Draws key numbers below a count.
 #[derive(Clone, Debug)]
-pub struct Draw {
+pub(crate) struct Draw {
     count: u64,
     kind: Kind,
     scatter: Scatter,
@@ -92,7 +92,7 @@ enum Kind {
 impl Draw {
     /// Draws among `count` keys (at least 1). `stream` of `streams` tells the threads of a run
     /// apart: sequential ones begin at different places.
-    pub fn new(popularity: Popularity, count: u64, stream: u64, streams: u64) -> Self {
+    pub(crate) fn new(popularity: Popularity, count: u64, stream: u64, streams: u64) -> Self {
         let kind = match popularity {
             Popularity::Uniform => Kind::Uniform,
             Popularity::Zipf { exponent } => Kind::Zipf(Zipf::new(count, exponent)),
@@ -109,7 +109,7 @@ impl Draw {
 
     /// The next key's number.
     #[inline]
-    pub fn next(&mut self, random: &mut Random) -> u64 {
+    pub(crate) fn next(&mut self, random: &mut Random) -> u64 {
         match &mut self.kind {
             Kind::Uniform => random.below(self.count),
             Kind::Zipf(zipf) => self.scatter.place(zipf.rank(random) - 1),

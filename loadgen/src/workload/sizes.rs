@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// A distribution of numbers, spelled `32`, `10-1000` or `32:50,1KiB:30,100KiB:20`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sizes {
+pub(crate) enum Sizes {
     /// Always this.
     Fixed(u64),
     /// Uniform between the two, both included.
@@ -22,7 +22,7 @@ pub enum Sizes {
 impl Sizes {
     /// The number that `bits`, 64 random ones, picks. Equal bits pick equal numbers.
     #[inline]
-    pub fn pick(&self, bits: u64) -> u64 {
+    pub(crate) fn pick(&self, bits: u64) -> u64 {
         match self {
             Sizes::Fixed(size) => *size,
             Sizes::Range(low, high) => low + scale(bits, high - low + 1),
@@ -34,7 +34,7 @@ impl Sizes {
     }
 
     /// The largest number that can come out.
-    pub fn max(&self) -> u64 {
+    pub(crate) fn max(&self) -> u64 {
         match self {
             Sizes::Fixed(size) => *size,
             Sizes::Range(_, high) => *high,
@@ -100,7 +100,7 @@ impl fmt::Display for Sizes {
 }
 
 /// A number with an optional unit: `1000`, `1k`, `1M`, `1KiB`, `1MiB`, `1GiB`. At most 2^40.
-pub fn amount(text: &str) -> Result<u64, String> {
+pub(crate) fn amount(text: &str) -> Result<u64, String> {
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);
     let unit: u64 = match unit {

@@ -18,7 +18,7 @@ use crate::random::mix;
 use crate::workload::sizes::Sizes;
 
 /// Bytes of a value that must be available before its check can start.
-pub const HEAD_BYTES: usize = 16;
+pub(crate) const HEAD_BYTES: usize = 16;
 
 const WINDOW: usize = 4096;
 static PATTERN: [u8; 2 * WINDOW] = pattern();
@@ -41,7 +41,7 @@ const fn pattern() -> [u8; 2 * WINDOW] {
 /// Who wrote a value: a number per run, and the version, which counts the writes of one key in
 /// that run from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub(crate) struct Stamp {
     /// The writing run.
     pub writer: u32,
     /// The write of that key within the run.
@@ -60,13 +60,13 @@ impl Stamp {
 
 /// The values of a workload.
 #[derive(Clone, Debug)]
-pub struct Values {
+pub(crate) struct Values {
     sizes: Sizes,
 }
 
 /// A check in progress, for a value that arrives in pieces.
 #[derive(Clone, Copy, Debug)]
-pub struct Check {
+pub(crate) struct Check {
     key: u64,
     checked: usize,
     start: usize,
@@ -76,7 +76,7 @@ pub struct Check {
 
 /// A value that does not match its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mismatch {
+pub(crate) struct Mismatch {
     /// What is wrong, in a few words.
     pub what: String,
     /// The expected value from the difference on, shortened and escaped.
@@ -87,18 +87,18 @@ pub struct Mismatch {
 
 impl Values {
     /// Values with these sizes; a key's size depends on the key alone.
-    pub fn new(sizes: Sizes) -> Self {
+    pub(crate) fn new(sizes: Sizes) -> Self {
         Self { sizes }
     }
 
     /// The distribution of sizes.
-    pub fn sizes(&self) -> &Sizes {
+    pub(crate) fn sizes(&self) -> &Sizes {
         &self.sizes
     }
 
     /// The length of `key`'s value in bytes.
     #[inline]
-    pub fn value_bytes(&self, key: u64) -> usize {
+    pub(crate) fn value_bytes(&self, key: u64) -> usize {
         match self.sizes {
             Sizes::Fixed(size) => size as usize,
             ref sizes => sizes.pick(mix(!key)) as usize,
@@ -107,7 +107,7 @@ impl Values {
 
     /// Appends the value of `key` as `stamp` writes it.
     #[inline]
-    pub fn write(&self, key: u64, stamp: Stamp, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, key: u64, stamp: Stamp, out: &mut Vec<u8>) {
         let value_bytes = self.value_bytes(key);
         out.reserve(value_bytes);
         let head = head(key, stamp, value_bytes);
@@ -124,7 +124,12 @@ impl Values {
     /// Begins the check of a value that claims to be `key`'s and `value_bytes` long. `bytes` holds
     /// its beginning: all of it, or at least [`HEAD_BYTES`]. Everything in `bytes` is checked.
     #[inline]
-    pub fn begin(&self, key: u64, value_bytes: usize, bytes: &[u8]) -> Result<Check, Mismatch> {
+    pub(crate) fn begin(
+        &self,
+        key: u64,
+        value_bytes: usize,
+        bytes: &[u8],
+    ) -> Result<Check, Mismatch> {
         if value_bytes != self.value_bytes(key) {
             return Err(self.wrong_length(key, value_bytes, bytes));
         }
@@ -149,7 +154,7 @@ impl Values {
 
     /// Checks the next piece of the value.
     #[inline]
-    pub fn proceed(&self, check: &mut Check, bytes: &[u8]) -> Result<(), Mismatch> {
+    pub(crate) fn proceed(&self, check: &mut Check, bytes: &[u8]) -> Result<(), Mismatch> {
         let mut rest = bytes;
         while !rest.is_empty() {
             let piece = pattern_piece(check.start, check.checked - HEAD_BYTES, rest.len());
@@ -198,7 +203,7 @@ impl Values {
 }
 
 /// A wrong answer's bytes as one line of text: at most 48 bytes, escaped, with a mark if cut.
-pub fn shown(bytes: &[u8]) -> String {
+pub(crate) fn shown(bytes: &[u8]) -> String {
     let mut text = String::new();
     for byte in bytes.iter().take(48) {
         let _ = write!(text, "{}", byte.escape_ascii());

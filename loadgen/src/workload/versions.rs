@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Versions of all keys and values of all counters, shared by all threads. Sixteen bytes per key.
 #[derive(Debug)]
-pub struct Versions {
+pub(crate) struct Versions {
     keys: Box<[AtomicU64]>,
     counters: Box<[AtomicU64]>,
 }
@@ -40,13 +40,13 @@ const COUNTER_LOST: u64 = u64::MAX;
 
 impl Versions {
     /// For keys and counters without known writes.
-    pub fn new(keys: u64, counters: u64) -> Self {
+    pub(crate) fn new(keys: u64, counters: u64) -> Self {
         let zeros = |count| (0..count).map(|_| AtomicU64::new(0)).collect();
         Self { keys: zeros(keys), counters: zeros(counters) }
     }
 
     /// A write of `key` is about to be sent; its version.
-    pub fn begin_write(&self, key: u64) -> u32 {
+    pub(crate) fn begin_write(&self, key: u64) -> u32 {
         let before = self.update(key, |word| {
             let cluster = if word.under_way == 0 { 0 } else { word.cluster };
             Word {
@@ -60,7 +60,7 @@ impl Versions {
     }
 
     /// A write of `key` was answered.
-    pub fn end_write(&self, key: u64) {
+    pub(crate) fn end_write(&self, key: u64) {
         self.update(key, |mut word| {
             if word.under_way == u8::MAX {
                 return word;
@@ -75,19 +75,19 @@ impl Versions {
 
     /// The oldest version that a read of `key` sent now may return; 0 if any value is possible.
     #[inline]
-    pub fn floor(&self, key: u64) -> u32 {
+    pub(crate) fn floor(&self, key: u64) -> u32 {
         let word = Word::from_bits(self.keys[key as usize].load(Ordering::Relaxed));
         if word.lag == u16::MAX { 0 } else { word.last.saturating_sub(u32::from(word.lag)) }
     }
 
     /// The newest possible version of `key`.
     #[inline]
-    pub fn last(&self, key: u64) -> u32 {
+    pub(crate) fn last(&self, key: u64) -> u32 {
         Word::from_bits(self.keys[key as usize].load(Ordering::Relaxed)).last
     }
 
     /// The value that an increment of the counter sent now must exceed.
-    pub fn counter_floor(&self, counter: u64) -> u64 {
+    pub(crate) fn counter_floor(&self, counter: u64) -> u64 {
         match self.counters[counter as usize].load(Ordering::Relaxed) {
             COUNTER_LOST => 0,
             floor => floor,
@@ -95,13 +95,13 @@ impl Versions {
     }
 
     /// An increment was answered with `value`.
-    pub fn counted(&self, counter: u64, value: u64) {
+    pub(crate) fn counted(&self, counter: u64, value: u64) {
         // "Lost" is the largest value and stays.
         self.counters[counter as usize].fetch_max(value.min(COUNTER_LOST - 1), Ordering::Relaxed);
     }
 
     /// The counter was missing: it will restart.
-    pub fn counter_lost(&self, counter: u64) {
+    pub(crate) fn counter_lost(&self, counter: u64) {
         self.counters[counter as usize].store(COUNTER_LOST, Ordering::Relaxed);
     }
 

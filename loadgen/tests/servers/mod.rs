@@ -2,11 +2,13 @@
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, Socket, Type};
 
 /// How a server misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,6 +159,14 @@ fn get(manner: Manner, store: &Store, key: &[u8], answer: &mut Vec<u8>) {
     answer.extend_from_slice(b"\r\n");
 }
 
+/// An address that nobody listens on. It is bound only: a process that another test starts meanwhile
+/// has a copy of the socket for a moment.
+pub fn free_address() -> String {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
+    socket.local_addr().ok().and_then(|bound| bound.as_socket()).expect("it is bound").to_string()
+}
+
 /// memcached on a free port; ends with its value.
 pub struct Memcached {
     child: Child,
@@ -167,9 +177,9 @@ pub struct Memcached {
 impl Memcached {
     /// Starts it; `None`, said aloud, where it is not installed.
     pub fn start() -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
-        let port_text = port.to_string();
-        let arguments = ["-p", &port_text, "-U", "0", "-l", "127.0.0.1", "-t", "1", "-m", "64"];
+        let address = free_address();
+        let (_, port) = address.rsplit_once(':').expect("a port");
+        let arguments = ["-p", port, "-U", "0", "-l", "127.0.0.1", "-t", "1", "-m", "64"];
         let child = Command::new("memcached")
             .args(arguments)
             // It refuses to be root, and ignores the name otherwise.
@@ -181,7 +191,7 @@ impl Memcached {
             eprintln!("SKIPPED: memcached is not installed");
             return None;
         };
-        let memcached = Self { child, address: format!("127.0.0.1:{port}") };
+        let memcached = Self { child, address };
         let deadline = Instant::now() + Duration::from_secs(10);
         while TcpStream::connect(&memcached.address).is_err() {
             assert!(Instant::now() < deadline, "memcached does not listen");
