@@ -130,6 +130,21 @@ fn stats_is_one_object_of_all_topics() {
 }
 
 #[test]
+fn each_topic_is_a_page_of_lines_and_no_page_changes_anything() {
+    let node = Node::start();
+    node.server.connect().store("key", b"value");
+    let (status, body) = node.page("/stats/general");
+    assert_eq!(status, "HTTP/1.1 200 OK");
+    assert!(body.lines().any(|line| line == "total_items 1"), "{body}");
+    assert!(node.page("/stats/conns").1.contains(":addr tcp:127.0.0.1:"));
+    assert_eq!(node.page("/stats/cluster").1, "cluster_enabled 0\n");
+    for none in ["/stats/reset", "/stats/detail", "/stats/nothing", "/stats/"] {
+        assert_eq!(node.page(none).0, "HTTP/1.1 404 Not Found", "{none}");
+    }
+    assert!(node.page("/stats/general").1.contains("total_items 1\n"));
+}
+
+#[test]
 fn health_says_ok() {
     assert_eq!(Node::start().page("/health"), ("HTTP/1.1 200 OK".into(), HEALTHY.into()));
 }

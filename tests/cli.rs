@@ -60,6 +60,8 @@ fn an_inquiry_that_fails_says_what_to_do() {
             assert!(line.contains(address) && line.contains(words), "{line}");
         }
     }
+    let line = refused(&["cluster", "status", "--admin", &elsewhere]);
+    assert!(line.contains(&format!("--admin {elsewhere} is not the admin port")), "{line}");
 }
 
 #[test]
@@ -71,6 +73,11 @@ fn every_invalid_value_ends_with_one_sentence_that_names_it() {
     fs::set_permissions(&exposed, Permissions::from_mode(0o644)).expect("it is ours");
     let exposed_key = format!("--cluster-key-file {}", exposed.display());
     let exposed_users = format!("--auth-file {}", exposed.display());
+    let empty = exposed.with_file_name("empty.key");
+    fs::write(&empty, "").expect("the directory is writable");
+    fs::set_permissions(&empty, Permissions::from_mode(0o600)).expect("it is ours");
+    let empty_key = format!("--cluster-key-file {}", empty.display());
+    let empty_users = format!("--auth-file {}", empty.display());
     for (line, named) in [
         ("--memory 12x", "--memory 12x"),
         ("-m -1", "--memory -1"),
@@ -87,6 +94,13 @@ fn every_invalid_value_ends_with_one_sentence_that_names_it() {
         ("--cpus 100000", "CPU 100000"),
         ("-c 0", "--max-connections 0"),
         ("-c 4000000000", "4000000000 connections"),
+        ("--redis-connections 5", "give one"),
+        ("--redis-cluster", "give one"),
+        (
+            "--redis-port 6379 --redis-cluster --cluster-listen 127.0.0.1:7000 --ring-hash md5",
+            "needs --ring-hash slots on all nodes, not md5",
+        ),
+        ("--redis-port 6379 -c 9 --redis-connections 10", "allow 1 to 9"),
         ("-c 8388609", "8388609 connections are too many"),
         ("-I 100", "100B"),
         ("-I 2GiB", "2GiB"),
@@ -113,14 +127,15 @@ fn every_invalid_value_ends_with_one_sentence_that_names_it() {
         ("-D ::", "--prefix-delimiter ::"),
         ("-Y /no/such/users", "--auth-file /no/such/users"),
         (&exposed_users, "is open to other users (mode 644): run `chmod 600 "),
-        ("--auth-file /dev/null", "/dev/null names no user"),
+        ("--auth-file /dev/null", "/dev/null is not a regular file"),
+        (&empty_users, "names no user"),
         ("-S", "-S"),
-        ("-Z", "-Z"),
+        ("-Z", "--tls-cert"),
         ("-e /tmp/items", "-e"),
         ("--frobnicate", "--frobnicate"),
         ("frobnicate", "frobnicate"),
         ("--config /no/such/file.toml", "/no/such/file.toml"),
-        ("-l 203.0.113.77", "203.0.113.77"),
+        ("--allow-anonymous -l 203.0.113.77", "203.0.113.77"),
         ("-R 0", "--max-reqs-per-event 0"),
         ("--admin 9000", "--admin 9000"),
         ("-p 11299 --admin 127.0.0.1:11299", "127.0.0.1:11299"),
@@ -136,7 +151,7 @@ fn every_invalid_value_ends_with_one_sentence_that_names_it() {
         ("--cluster-listen 127.0.0.2:7000 --members a=127.0.0.3:7000", "this node"),
         ("--cluster-listen 127.0.0.2:7000 --dead-after soon", "--dead-after soon"),
         ("--cluster-key-file /no/such.key", "--cluster-key-file /no/such.key"),
-        ("--cluster-key-file /dev/null", "/dev/null is not a key"),
+        (&empty_key, "is not a key"),
         (&exposed_key, "is open to other users (mode 644): run `chmod 600 "),
     ] {
         let mut arguments: Vec<&str> = line.split(' ').collect();

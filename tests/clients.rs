@@ -60,6 +60,31 @@ fn redis_py_publishes_and_subscribes() {
 }
 
 #[test]
+fn javascript_clients_of_redis_get_right_answers() {
+    run("redis_js.py");
+}
+
+#[test]
+fn redis_py_chooses_nodes_by_slots() {
+    run("redis_cluster_py.py");
+}
+
+#[test]
+fn javascript_clients_and_redis_cli_choose_nodes_by_slots() {
+    run("redis_cluster_js.py");
+}
+
+#[test]
+fn web_frameworks_keep_their_caches_here() {
+    run("frameworks.py");
+}
+
+#[test]
+fn djangos_own_tests_of_its_caches_pass() {
+    run("django_suite.py");
+}
+
+#[test]
 fn clients_of_every_protocol_log_in() {
     run("logins.py");
 }
@@ -67,4 +92,9 @@ fn clients_of_every_protocol_log_in() {
 #[test]
 fn the_readmes_examples_work() {
     run("readme.py");
+}
+
+#[test]
+fn clients_that_verify_certificates_are_served_over_tls() {
+    run("tls.py");
 }

@@ -30,6 +30,10 @@ mod names;
 mod nodes;
 #[path = "cluster/relay.rs"]
 mod relay;
+#[path = "cluster/sealed.rs"]
+mod sealed;
+#[path = "cluster/steering.rs"]
+mod steering;
 #[path = "cluster/topology.rs"]
 mod topology;
 

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use ringlane_protocol::Limits;
-use ringlane_testing::node::{HASH_SEED, NodeSettings, TestNode};
+use ringlane_testing::node::{HASH_SEED, NOW, NodeSettings, TestNode};
 use ringlane_types::hash::core_of;
 
 /// Long values that have not wholly arrived are taken from this many bytes on.
@@ -200,6 +200,27 @@ fn a_value_is_not_fed_while_its_memory_is_lent() {
 }
 
 #[test]
+fn a_long_copy_of_a_value_waits_for_connection_memory() {
+    let value = "v".repeat(10_000);
+    for question in ["GETRANGE key 0 -1", "GETSET key new", "SET key new GET"] {
+        let mut node = TestNode::new(NodeSettings { unread_max: 20_000, ..Default::default() });
+        node.talk(
+            format!("*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$10000\r\n{value}\r\n").as_bytes(),
+            &[],
+            &[0],
+        );
+        node.out.bytes.clear();
+        node.admit_answers(9_999);
+        node.arrive(format!("{question}\r\nSTRLEN key\r\n").as_bytes(), 0);
+        assert_eq!(node.out.bytes, b"", "{question}");
+        node.admit_answers(usize::MAX);
+        node.talk(b"", &[], &[0]);
+        let answer = format!("$10000\r\n{value}\r\n:");
+        assert!(node.out.bytes.starts_with(answer.as_bytes()), "{question}");
+    }
+}
+
+#[test]
 fn no_more_is_taken_at_once_than_the_quantum() {
     const QUANTUM: usize = 30;
     let keys = "get a b c d e f g h i j k l m n o p\r\n";
@@ -260,4 +281,20 @@ fn quit_answers_what_came_before_and_ignores_what_comes_after() {
     node.feed();
     assert!(node.is_closed);
     assert_eq!(node.out.bytes, b"STORED\r\nVALUE a 0 1\r\n1\r\nEND\r\n");
+}
+
+#[test]
+fn a_key_that_is_asked_for_often_is_known_whichever_core_keeps_it() {
+    for core_count in [1, 2, 3] {
+        let mut node = TestNode::new(NodeSettings { core_count, ..NodeSettings::default() });
+        // In a rhythm, and with one request in a packet and many.
+        let round = |n: u32| format!("get a{n}\r\nget hot\r\nget b{n}\r\nget c{n}\r\n");
+        let input: String = (0..4000).map(round).collect();
+        let cuts = [vec![9; 1000], vec![input.len()]].concat();
+        node.talk(input.as_bytes(), &cuts, &[0]);
+        let keys = node.engines[0].asked_keys.list(NOW);
+        assert_eq!(keys[0].key.bytes, b"hot", "{core_count}");
+        assert!((2500..5500).contains(&keys[0].requests), "{core_count}: {keys:?}");
+        assert!(keys.len() == 1 || keys[1].requests < 1000, "{core_count}: {keys:?}");
+    }
 }

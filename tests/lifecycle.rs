@@ -153,6 +153,13 @@ fn signals_that_ask_for_what_it_does_not_offer_do_not_end_it() {
 
 #[test]
 fn sigquit_ends_it_at_once_as_the_kernel_does() {
+    // A shell has what it starts in the background ignore it, and so do all processes below.
+    let status = fs::read_to_string("/proc/self/status").expect("this process");
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).expect("a mask");
+    let ignored = u64::from_str_radix(ignored.trim(), 16).expect("a number");
+    if ignored & (1 << (SIGQUIT - 1)) != 0 {
+        return println!("SKIPPED: whoever started this test ignores SIGQUIT");
+    }
     let node = Node::start(&scratch("quit"));
     node.signal("QUIT");
     assert_eq!(node.ended().0.signal(), Some(SIGQUIT));

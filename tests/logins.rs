@@ -6,6 +6,7 @@ mod support;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -32,7 +33,7 @@ fn connect(server: &Server) -> TcpStream {
 }
 
 /// Logs in by memcached's text protocol and returns the first letters of the answer.
-fn log_in(stream: &mut TcpStream, password: &str) -> String {
+fn log_in(stream: &mut (impl Read + Write), password: &str) -> String {
     let words = format!("alice {password}");
     let request = format!("set a 0 0 {}\r\n{words}\r\n", words.len());
     let mut answer = [0; 6];
@@ -54,7 +55,9 @@ fn is_closed(stream: &mut TcpStream) -> bool {
 #[test]
 fn a_stranger_who_sends_without_end_is_closed_after_a_few_kilobytes() {
     let Some(server) = start(&["--auth-file", USERS]) else { return };
-    let endless: [(&[u8], &[u8]); 5] = [
+    let endless: [(&[u8], &[u8]); 6] = [
+        // Each asks for an answer.
+        (b"", b"\n\n\n\n\n\n\n\n"),
         (b"", b"aaaaaaaa"),
         (b"set a 0 0 1000000\r\n", b"aaaaaaaa"),
         (b"*2\r\n$4\r\nAUTH\r\n$1000000000\r\n", b"aaaaaaaa"),
@@ -74,6 +77,16 @@ fn a_stranger_who_sends_without_end_is_closed_after_a_few_kilobytes() {
 }
 
 #[test]
+fn a_stranger_holds_no_more_of_a_line_than_no_user_is_charged_for() {
+    let Some(server) = start(&["--auth-file", USERS]) else { return };
+    let mut stream = connect(&server);
+    let beginning = [&b"*2\r\n$4\r\nAUTH\r\n$12000\r\n"[..], &[b'a'; 9000]].concat();
+    stream.write_all(&beginning).expect("there is room");
+    let begun = Instant::now();
+    assert!(is_closed(&mut stream) && begun.elapsed() < PATIENCE / 4);
+}
+
+#[test]
 fn strangers_have_ten_seconds_and_users_as_long_as_they_like() {
     let Some(server) = start(&["--auth-file", USERS]) else { return };
     let [mut silent, mut busy, mut user] = [(); 3].map(|()| connect(&server));
@@ -87,6 +100,25 @@ fn strangers_have_ten_seconds_and_users_as_long_as_they_like() {
     assert!(is_closed(&mut silent));
     user.write_all(b"mn\r\n").expect("it is open");
     user.read_exact(&mut [0; 6]).expect("the end of STORED, and MN");
+}
+
+#[test]
+fn who_logs_out_has_ten_seconds_from_then_on() {
+    let Some(server) = start(&["--auth-file", USERS]) else { return };
+    let mut client = connect(&server);
+    let mut say = |line: &[u8], answer: &[u8]| {
+        client.write_all(line).expect("it is open");
+        let mut answered = vec![0; answer.len()];
+        client.read_exact(&mut answered).expect("an answer");
+        assert_eq!(answered, answer);
+    };
+    say(b"*3\r\n$4\r\nAUTH\r\n$5\r\nalice\r\n$6\r\nsecret\r\n", b"+OK\r\n");
+    std::thread::sleep(Duration::from_secs(3));
+    say(b"*1\r\n$5\r\nRESET\r\n", b"+RESET\r\n");
+    let begun = Instant::now();
+    assert!(is_closed(&mut client));
+    let seconds = begun.elapsed().as_secs();
+    assert!((9..15).contains(&seconds), "closed {seconds} s after it has logged out");
 }
 
 #[test]
@@ -127,15 +159,39 @@ fn who_guesses_is_refused_even_when_right() {
 }
 
 #[test]
+fn who_guesses_and_runs_keeps_nobody_out_of_the_unix_socket() {
+    let port = free_port();
+    let socket = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("logins.{port}"));
+    let path = socket.to_str().expect("UTF-8");
+    let Some(server) = start(&["--auth-file", USERS, "--unix-socket", path]) else { return };
+    for number in 0..400 {
+        let mut stream = connect(&server);
+        let guess = format!("set a 0 0 9\r\nalice {number:03}\r\n");
+        stream.write_all(guess.as_bytes()).expect("there is room");
+        // Its end is a reset: from then on the socket has no peer.
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("it is open");
+    }
+    let mut local = UnixStream::connect(&socket).expect("the server listens there, too");
+    assert_eq!(log_in(&mut local, "secret"), "STORED");
+}
+
+/// Has the server read its users again.
+fn hang_up(server: &Server) {
+    let process = server.process().to_string();
+    assert!(Command::new("kill").args(["-HUP", &process]).status().expect("kill").success());
+}
+
+#[test]
 fn the_users_are_read_again_unless_they_are_wrong() {
     let path: PathBuf = Path::new(env!("CARGO_TARGET_TMPDIR")).join("reloaded.users");
     guard_users();
+    // What an earlier run has left may be a pipe.
+    let _ = fs::remove_file(&path);
     fs::copy(USERS, &path).expect("with its permissions");
     let Some(server) = start(&["--auth-file", path.to_str().expect("UTF-8")]) else { return };
     let reload = |users: &str| {
         fs::write(&path, users).expect("it is ours");
-        let process = server.process().to_string();
-        assert!(Command::new("kill").args(["-HUP", &process]).status().expect("kill").success());
+        hang_up(&server);
     };
     let welcomes = |password: &str| log_in(&mut connect(&server), password) == "STORED";
     let comes_to = |password: &str| {
@@ -154,4 +210,42 @@ fn the_users_are_read_again_unless_they_are_wrong() {
     reload("alice\n");
     std::thread::sleep(Duration::from_millis(500));
     assert!(welcomes("second"), "a wrong file changes nothing");
+    fs::remove_file(&path).expect("it is ours");
+    assert!(
+        Command::new("mkfifo").args(["-m", "600"]).arg(&path).status().expect("mkfifo").success()
+    );
+    hang_up(&server);
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(welcomes("second"), "nor does a pipe to which nobody writes");
+}
+
+#[test]
+fn nobody_waits_while_many_users_are_read_again() {
+    let path: PathBuf = Path::new(env!("CARGO_TARGET_TMPDIR")).join("many.users");
+    guard_users();
+    fs::copy(USERS, &path).expect("with its permissions");
+    let Some(server) = start(&["--auth-file", path.to_str().expect("UTF-8")]) else { return };
+    let mut many: String = (0..60_000).map(|user| format!("u{user}:{user}\n")).collect();
+    many += "alice:second\n";
+    fs::write(&path, many).expect("it is ours");
+    hang_up(&server);
+    let (mut stream, begun, mut answers) = (connect(&server), Instant::now(), 0);
+    while log_in(&mut stream, "second") != "STORED" {
+        stream.read_exact(&mut [0; 31]).expect("the rest of the line");
+        assert!(begun.elapsed() < PATIENCE, "the new users are not read");
+        answers += 1;
+    }
+    assert!(answers > 50, "only {answers} answers while the file was read");
+}
+
+#[test]
+fn who_asks_for_the_cluster_without_a_login_is_told_of_the_admin_port() {
+    let Some(server) = start(&["--auth-file", USERS]) else { return };
+    let address = server.address.to_string();
+    let output = Command::new(env!("CARGO_BIN_EXE_ringlane"))
+        .args(["cluster", "status", "--address", &address])
+        .output()
+        .expect("the binary is built by cargo");
+    let line = String::from_utf8(output.stderr).expect("UTF-8");
+    assert!(!output.status.success() && line.contains("with --admin"), "{line}");
 }

@@ -13,17 +13,20 @@
 //! <                            the next message, for which nobody asks
 //! ! sleep 1.1                  wait for so many seconds
 //! ! version 3                  HELLO 3, whose answer describes the server
+//! ! quiet PING                 a command that is not answered
 //! ```
 
 mod support;
 
+use std::collections::HashSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use support::Server;
 use support::ports::free_port;
+use support::resp;
 use support::users::{USERS, guard_users};
 
 /// How long an answer may take before it counts as missing.
@@ -35,6 +38,7 @@ enum Line {
     Comment(String),
     Sleep(Duration),
     Version3,
+    Quiet(String),
     /// The command as written, sign included, the common answer, and another one of this server.
     Asks {
         command: String,
@@ -52,6 +56,8 @@ fn read(text: &str) -> Vec<Line> {
         } else if let Some(seconds) = line.strip_prefix("! sleep ") {
             let seconds = seconds.parse().expect("a number of seconds");
             lines.push(Line::Sleep(Duration::from_secs_f64(seconds)));
+        } else if let Some(command) = line.strip_prefix("! quiet ") {
+            lines.push(Line::Quiet(command.to_owned()));
         } else if line == "! version 3" {
             lines.push(Line::Version3);
         } else if line.is_empty() || line.starts_with("# ") {
@@ -76,6 +82,7 @@ fn written(lines: &[Line]) -> String {
             Line::Comment(comment) => text += &format!("{comment}\n"),
             Line::Sleep(pause) => text += &format!("! sleep {}\n", pause.as_secs_f64()),
             Line::Version3 => text += "! version 3\n",
+            Line::Quiet(command) => text += &format!("! quiet {command}\n"),
             Line::Asks { command, answer, ours } => {
                 text += &format!("{command}\n");
                 answer.iter().for_each(|line| text += &format!("{line}\n"));
@@ -130,17 +137,6 @@ enum Form {
     Lines,
 }
 
-/// A command as an array of its words.
-fn array(words: &[Vec<u8>]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        bytes.extend_from_slice(word);
-        bytes.extend_from_slice(b"\r\n");
-    }
-    bytes
-}
-
 struct Connection {
     stream: TcpStream,
     form: Form,
@@ -169,7 +165,7 @@ impl Connection {
 
     fn send(&mut self, command: &str) {
         let bytes = match self.form {
-            Form::Arrays => array(&words(command)),
+            Form::Arrays => resp::command(&words(command)),
             Form::Lines => format!("{command}\r\n").into_bytes(),
         };
         self.stream.write_all(&bytes).expect("the server reads");
@@ -209,14 +205,32 @@ impl Connection {
     }
 }
 
-/// The conversation with a server that knows users: `default` has the password `a-default`.
-const LOGIN: &str = "tests/redis/login.txt";
+/// What a server is like.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Plain,
+    /// It knows users: `default` has the password `a-default`.
+    Guarded,
+    /// It shows Redis' cluster mode.
+    Cluster,
+}
 
-/// The conversations: with a `guarded` server one, with others all but that.
-fn files(guarded: bool) -> Vec<PathBuf> {
+impl Kind {
+    /// The one whose conversations are in this file.
+    fn of(file: &Path) -> Self {
+        match file.file_stem().and_then(|name| name.to_str()) {
+            Some("login") => Self::Guarded,
+            Some("cluster") => Self::Cluster,
+            _ => Self::Plain,
+        }
+    }
+}
+
+/// The conversations with such a server.
+fn files(kind: Kind) -> Vec<PathBuf> {
     let entries = std::fs::read_dir("tests/redis").expect("the conversations");
     let mut files: Vec<_> = entries.map(|entry| entry.expect("a file").path()).collect();
-    files.retain(|path| path.ends_with(LOGIN) == guarded);
+    files.retain(|path| Kind::of(path) == kind);
     files.sort();
     assert!(!files.is_empty());
     files
@@ -225,11 +239,11 @@ fn files(guarded: bool) -> Vec<PathBuf> {
 /// Plays all files for such a server. `hear` gets each answer with what the file says.
 fn play(
     address: &str,
-    (form, guarded): (Form, bool),
+    (form, kind): (Form, Kind),
     mut hear: impl FnMut(&str, &mut Line, Vec<String>),
 ) -> Vec<(PathBuf, String)> {
     let mut result = Vec::new();
-    for file in files(guarded) {
+    for file in files(kind) {
         let name = file.display().to_string();
         let mut lines = read(&std::fs::read_to_string(&file).expect("text"));
         let open = || Connection::open(address, form);
@@ -240,6 +254,7 @@ fn play(
                 Line::Comment(text) if text.is_empty() => connection = open(),
                 Line::Comment(_) => {}
                 Line::Sleep(pause) => std::thread::sleep(*pause),
+                Line::Quiet(command) => connection.send(command),
                 Line::Version3 => assert!(connection.ask("HELLO 3")[0].starts_with('%')),
                 Line::Asks { command, .. } => {
                     let answer = match command.split_once("> ") {
@@ -259,19 +274,22 @@ fn play(
 #[test]
 fn ringlane_answers_as_the_conversations_say() {
     guard_users();
-    for (cores, form, guarded) in [
-        ("1", Form::Arrays, false),
-        ("2", Form::Arrays, false),
-        ("2", Form::Lines, false),
-        ("2", Form::Arrays, true),
-        ("2", Form::Lines, true),
+    for (cores, form, kind) in [
+        ("1", Form::Arrays, Kind::Plain),
+        ("2", Form::Arrays, Kind::Plain),
+        ("2", Form::Lines, Kind::Plain),
+        ("2", Form::Arrays, Kind::Guarded),
+        ("2", Form::Lines, Kind::Guarded),
+        ("2", Form::Lines, Kind::Cluster),
     ] {
         // Lines are understood where only Redis' protocol is spoken.
         let (port, redis_port) = (free_port(), free_port());
         let redis = redis_port.to_string();
         let mut flags = vec!["--cores", cores, "--redis-port", &redis];
-        if guarded {
-            flags.extend(["--auth-file", USERS]);
+        match kind {
+            Kind::Plain => {}
+            Kind::Guarded => flags.extend(["--auth-file", USERS]),
+            Kind::Cluster => flags.push("--redis-cluster"),
         }
         let Some(server) = Server::under_test(&flags, port) else { return };
         let address = match form {
@@ -279,7 +297,7 @@ fn ringlane_answers_as_the_conversations_say() {
             Form::Lines => format!("127.0.0.1:{redis_port}"),
         };
         let mut failures = Vec::new();
-        play(&address, (form, guarded), |file, line, answered| {
+        play(&address, (form, kind), |file, line, answered| {
             let Line::Asks { command, answer, ours } = line else { unreachable!("it was asked") };
             let expected = if ours.is_empty() { answer } else { ours };
             if *expected != answered {
@@ -319,29 +337,73 @@ fn what_people_type_is_understood_on_the_port_for_redis() {
 }
 
 #[test]
+fn clients_of_the_redis_port_leave_connections_to_others() {
+    let (port, redis_port) = (free_port(), free_port());
+    let redis = redis_port.to_string();
+    let flags = ["--cores", "2", "--redis-port", &redis, "--redis-connections", "2"];
+    let Some(_server) = Server::under_test(&flags, port) else { return };
+    let ping = |port: u16| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("above zero");
+        let _ = stream.write_all(b"*1\r\n$4\r\nPING\r\n");
+        let mut answer = [0; 5];
+        stream.read_exact(&mut answer).expect("an answer");
+        (stream, answer)
+    };
+    let mut open = vec![ping(redis_port), ping(redis_port)];
+    assert!(open.iter().all(|(_, answer)| answer == b"+PONG"));
+    assert_eq!(&ping(redis_port).1, b"-ERR ", "one too many");
+    assert_eq!(&ping(port).1, b"+PONG", "the other port has its own");
+    open.pop();
+    let end = Instant::now() + ANSWER_TIMEOUT;
+    while &ping(redis_port).1 != b"+PONG" {
+        assert!(Instant::now() < end, "a closed connection makes room");
+    }
+}
+
+#[test]
 fn redis_answers_as_the_conversations_say() {
-    redis_answers(false);
+    redis_answers(Kind::Plain);
 }
 
 #[test]
 fn redis_with_a_password_answers_as_the_conversation_says() {
-    redis_answers(true);
+    redis_answers(Kind::Guarded);
 }
 
-fn redis_answers(guarded: bool) {
+#[test]
+fn redis_in_cluster_mode_answers_as_the_conversation_says() {
+    redis_answers(Kind::Cluster);
+}
+
+fn redis_answers(kind: Kind) {
     let port = free_port();
     let number = port.to_string();
     let mut arguments = vec!["--port", &number, "--bind", "127.0.0.1", "--save", ""];
-    if guarded {
-        arguments.extend(["--requirepass", "a-default"]);
+    // What it knows of its cluster.
+    let file = std::env::temp_dir().join(format!("nodes-{port}.conf"));
+    match kind {
+        Kind::Plain => {}
+        Kind::Guarded => arguments.extend(["--requirepass", "a-default"]),
+        Kind::Cluster => {
+            let file = file.to_str().expect("a name");
+            arguments.extend(["--cluster-enabled", "yes", "--cluster-config-file", file]);
+        }
     }
     let server = match Server::start("redis-server", &arguments, port) {
         Ok(server) => server,
         Err(reason) => return eprintln!("skipped: no redis-server: {reason}"),
     };
+    if kind == Kind::Cluster {
+        let mut connection = Connection::open(&server.address, Form::Arrays);
+        assert_eq!(connection.ask("CLUSTER ADDSLOTSRANGE 0 16383"), ["+OK"]);
+        while !connection.ask("CLUSTER INFO")[1].contains("cluster_state:ok") {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
     let renews = std::env::var_os("RINGLANE_RENEW").is_some();
     let mut failures = Vec::new();
-    let heard = play(&server.address, (Form::Arrays, guarded), |file, line, answered| {
+    let heard = play(&server.address, (Form::Arrays, kind), |file, line, answered| {
         let Line::Asks { command, answer, ours } = line else { unreachable!("it was asked") };
         if renews {
             *answer = answered;
@@ -354,6 +416,7 @@ fn redis_answers(guarded: bool) {
             .iter()
             .for_each(|(file, text)| std::fs::write(file, text).expect("it can be written"));
     }
+    let _ = std::fs::remove_file(file);
     assert!(failures.is_empty(), "expected, answered:\n{}", failures.join("\n"));
 }
 
@@ -371,6 +434,106 @@ fn nothing_survives_a_flush_under_another_name() {
             mover.ask(&format!("RENAME {from} {to}"));
         });
         assert_eq!(mover.ask(&format!("EXISTS {from} {to}")), [":0"], "{from}, {to}");
+    }
+}
+
+#[test]
+fn a_dumped_value_keeps_its_flags_of_memcached() {
+    let Some(server) = Server::under_test(&["--cores", "2"], free_port()) else { return };
+    let told = |line: &str| {
+        let mut stream = TcpStream::connect(&server.address).expect("the server listens");
+        stream.write_all(format!("{line}\r\nquit\r\n").as_bytes()).expect("the server reads");
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).expect("an answer and its end");
+        answer
+    };
+    assert_eq!(told("set a 70000 0 5\r\nvalue"), "STORED\r\n");
+    let mut connection = Connection::open(&server.address, Form::Arrays);
+    let dumped = connection.ask("DUMP a")[1].trim().to_owned();
+    for copy in ["b", "c", "d", "e"] {
+        assert_eq!(connection.ask(&format!("RESTORE {copy} 0 {dumped}")), ["+OK"]);
+        assert_eq!(
+            told(&format!("get {copy}")),
+            format!("VALUE {copy} 70000 5\r\nvalue\r\nEND\r\n")
+        );
+    }
+}
+
+#[test]
+fn any_key_of_any_core_is_found_by_chance() {
+    let Some(server) = Server::under_test(&["--cores", "2"], free_port()) else { return };
+    let mut connection = Connection::open(&server.address, Form::Arrays);
+    for number in 0..50 {
+        connection.ask(&format!("SET key{number} 1"));
+    }
+    // Far fewer than there are in another database.
+    connection.ask("SELECT 1");
+    for number in 0..1000 {
+        connection.ask(&format!("SET other{number} 1"));
+    }
+    connection.ask("SELECT 0");
+    let found: HashSet<String> =
+        (0..1000).map(|_| connection.ask("RANDOMKEY")[1].trim().to_owned()).collect();
+    assert!(found.iter().all(|key| key.starts_with("key")), "{found:?}");
+    assert!(found.len() > 30, "{} of 50 in 1000 tries", found.len());
+}
+
+#[test]
+fn settings_change_together_or_not_at_all() {
+    let flags = ["--cores", "2", "--max-connections", "9"];
+    let Some(server) = Server::under_test(&flags, free_port()) else { return };
+    let mut connection = Connection::open(&server.address, Form::Arrays);
+    let mut change =
+        |words: &str| connection.ask(&format!("CONFIG SET timeout 7 {words}"))[0].clone();
+    assert!(change("maxclients 10").ends_with("try with 9"), "files are counted when it starts");
+    assert!(change("maxmemory 1kb").starts_with("-ERR CONFIG SET failed"));
+    let mut setting = |name: &str| connection.ask(&format!("CONFIG GET {name}"))[4].clone();
+    assert_eq!(setting("timeout").trim(), "0");
+    assert_eq!(connection.ask("CONFIG SET maxclients 1 maxmemory 80mb"), ["+OK"]);
+    let mut refused = Connection::open(&server.address, Form::Arrays);
+    assert_eq!(refused.next(), ["ERROR Too many open connections"]);
+    assert_eq!(connection.ask("CONFIG SET timeout 1"), ["+OK"]);
+    std::thread::sleep(Duration::from_secs(2));
+    assert!(connection.next()[0].starts_with("closed"), "it was idle for longer");
+}
+
+#[test]
+fn clients_wait_while_they_are_paused_but_not_for_long() {
+    let Some(server) = Server::under_test(&["--cores", "2"], free_port()) else { return };
+    let mut open: Vec<_> =
+        (0..4).map(|_| Connection::open(&server.address, Form::Arrays)).collect();
+    assert!(open[0].ask("CLIENT PAUSE 10001")[0].starts_with("-ERR "));
+    let since = Instant::now();
+    assert_eq!(open[0].ask("CLIENT PAUSE 1000"), ["+OK"]);
+    assert!(since.elapsed() < Duration::from_millis(900), "it is told at once");
+    open.iter_mut().for_each(|connection| connection.send("INCR a"));
+    open.iter_mut().for_each(|connection| drop(connection.next()));
+    // The server's turn may have begun a moment before the command was sent.
+    assert!(since.elapsed() > Duration::from_millis(990), "after {:?}", since.elapsed());
+    assert_eq!(open[0].ask("GET a")[1].trim(), "4");
+}
+
+#[test]
+fn a_pause_ends_on_demand_and_counts_for_nobody_as_idle() {
+    let flags = ["--cores", "2", "--idle-timeout", "1"];
+    let Some(server) = Server::under_test(&flags, free_port()) else { return };
+    let mut open: Vec<_> =
+        (0..4).map(|_| Connection::open(&server.address, Form::Arrays)).collect();
+    assert_eq!(open[0].ask("CLIENT PAUSE 10000"), ["+OK"]);
+    let since = Instant::now();
+    open[1..].iter_mut().for_each(|connection| connection.send("INCR a"));
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(open[0].ask("client unpause"), ["+OK"]);
+    open[1..].iter_mut().for_each(|connection| assert!(connection.next()[0].starts_with(':')));
+    assert!(since.elapsed() < Duration::from_secs(8), "after {:?}", since.elapsed());
+}
+
+#[test]
+fn scripts_are_refused_plainly() {
+    let Some(server) = Server::under_test(&["--cores", "1"], free_port()) else { return };
+    let mut connection = Connection::open(&server.address, Form::Arrays);
+    for command in ["EVAL \"return 1\" 0", "evalsha x 0", "SCRIPT LOAD x", "FCALL f 0"] {
+        assert_eq!(connection.ask(command), ["-ERR this server runs no scripts or functions"]);
     }
 }
 

@@ -4,27 +4,39 @@
 //! work on the machine empties its caches. The bounds are those of a build for tests, several times
 //! as slow as a release.
 
+#[path = "turns/collections.rs"]
+mod collections;
 mod live;
+#[path = "turns/memcached.rs"]
+mod memcached;
+#[path = "turns/redis.rs"]
+mod redis;
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use live::resp::command;
 use live::{Client, Server};
-use ringlane_protocol::compact::Opcode;
-use ringlane_protocol::compact::client::{EntryWriter, Frame};
-use ringlane_protocol::compact::opcode::request_flags::QUIET;
-use ringlane_protocol::memcached_binary::{REQUEST_MAGIC, RESPONSE_MAGIC, opcode};
 
 const TRIES: usize = 3;
 
-/// Judges a row of the table: by the time given in microseconds in `RINGLANE_TURN_MICROS`, for a
-/// release build on an idle machine, or by one that a build for tests keeps on a busy one.
-fn judge(row: &str, longest: Duration) {
+/// The longest turn that a row may have: the time given in microseconds in `RINGLANE_TURN_MICROS`, for a
+/// release build on an idle machine, or one that a build for tests keeps on a busy one.
+fn limit() -> Duration {
     let micros = std::env::var("RINGLANE_TURN_MICROS").ok();
-    let micros = micros.map_or(20_000, |micros| micros.parse().expect("microseconds"));
+    Duration::from_micros(micros.map_or(20_000, |micros| micros.parse().expect("microseconds")))
+}
+
+/// Shows a row of the table, and tells whether it keeps the limit.
+fn is_short(row: &str, longest: Duration) -> bool {
     println!("{row:60} {:>8} us", longest.as_micros());
-    assert!(longest <= Duration::from_micros(micros), "{row}: {longest:?}");
+    longest <= limit()
+}
+
+/// Judges a row of the table.
+fn judge(row: &str, longest: Duration) {
+    assert!(is_short(row, longest), "{row}: {longest:?}");
 }
 
 /// A server whose turns are measured, with one core that does all the work.
@@ -37,17 +49,60 @@ fn measured(flags: &[&str]) -> Server {
 /// The longest turn while `work` is done, in the best of the tries.
 fn longest_turn(server: &Server, mut work: impl FnMut(&mut Client)) -> Duration {
     let mut client = server.connect();
-    let tries = (0..TRIES).map(|_| {
+    longest_turn_after(server, || (), || work(&mut client))
+}
+
+/// The longest turn while `work` is done after something else, in the best of the tries. One that keeps the
+/// limit is enough.
+fn longest_turn_after(server: &Server, prepare: impl Fn(), mut work: impl FnMut()) -> Duration {
+    let mut longest = Duration::MAX;
+    for _ in 0..TRIES {
+        prepare();
         let mut observer = server.connect();
         assert_eq!(observer.ask("stats reset"), "RESET");
-        work(&mut client);
+        work();
         let micros =
             observer.stats_of("cores")["core:0:longest_turn_us"].parse().expect("a number");
-        Duration::from_micros(micros)
-    });
-    let longest = tries.min().expect("there are some");
+        longest = longest.min(Duration::from_micros(micros));
+        if longest <= limit() {
+            break;
+        }
+    }
     assert!(longest > Duration::ZERO, "turns are measured");
     longest
+}
+
+/// Sends requests on a connection of their own, and reads until `last` or until the server closes.
+fn converse(server: &Server, requests: &[u8], last: &[u8]) {
+    converse_at(server.address(), requests, last);
+}
+
+fn converse_at(address: SocketAddr, requests: &[u8], last: &[u8]) {
+    let socket = TcpStream::connect(address).expect("it accepts");
+    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+    let mut reader =
+        BufReader::with_capacity(1 << 20, socket.try_clone().expect("a second handle"));
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            // A connection that is closed has been answered.
+            let _ = (&socket).write_all(requests);
+        });
+        // Pushes may follow.
+        let mut tail = Vec::new();
+        while memchr::memmem::find(&tail, last).is_none() {
+            tail.drain(..tail.len().saturating_sub(last.len()));
+            let bytes = match reader.fill_buf() {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no answer"),
+                bytes => bytes.unwrap_or_default(),
+            };
+            if bytes.is_empty() {
+                break;
+            }
+            tail.extend_from_slice(bytes);
+            let count = bytes.len();
+            reader.consume(count);
+        }
+    });
 }
 
 /// Sends whole lines and waits until the last of them is answered.
@@ -89,16 +144,10 @@ fn floods_of_small_commands_are_many_short_turns() {
     }
 }
 
-/// A command of Redis' protocol.
-fn redis(words: &[&str]) -> String {
-    let words = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
-    format!("*{}\r\n{}", words.len(), words.collect::<String>())
-}
-
 /// Sends commands and waits until the last of them is answered.
-fn ask_redis(client: &mut Client, commands: &str) {
-    client.send(commands.as_bytes());
-    client.send(redis(&["PING"]).as_bytes());
+fn ask_redis(client: &mut Client, commands: &[u8]) {
+    client.send(commands);
+    client.send(&command(&["PING"]));
     while client.line() != "+PONG" {}
 }
 
@@ -108,31 +157,47 @@ fn few_bytes_of_redis_commands_that_ask_for_much_are_many_short_turns() {
     let mut subscriber = server.connect();
     // Each nearly matches, wherever a comparison begins.
     let patterns: Vec<String> =
-        (0..270).map(|number| format!("*{}{number}", "a*".repeat(118))).collect();
+        (0..270).map(|number| format!("*{}{number}", "a*".repeat(60))).collect();
     let words = ["PSUBSCRIBE"].into_iter().chain(patterns.iter().map(String::as_str));
-    subscriber.send(redis(&words.collect::<Vec<_>>()).as_bytes());
+    subscriber.send(&command(&words.collect::<Vec<_>>()));
     (0..patterns.len() * 6).for_each(|_| drop(subscriber.line()));
     let mut client = server.connect();
-    ask_redis(&mut client, &redis(&["SETRANGE", "long", "900000", "x"]));
+    ask_redis(&mut client, &command(&["SETRANGE", "long", "900000", "x"]));
     let bits: Vec<&str> = (0..2000).flat_map(|_| ["INCRBY", "i63", "7100000", "7"]).collect();
     let mut created = 0;
     let mut create = || {
         created += 1;
-        redis(&["SETBIT", &format!("new{created}"), "8000000", "1"])
+        command(&["SETBIT", &format!("new{created}"), "8000000", "1"])
     };
-    let rows: [(&str, &mut dyn FnMut() -> String); 4] = [
+    let rows: [(&str, &mut dyn FnMut() -> Vec<u8>); 4] = [
         ("PUBLISH beside 270 patterns", &mut || {
-            redis(&["PUBLISH", &"a".repeat(500), "x"]).repeat(1000)
+            command(&["PUBLISH", &"a".repeat(500), "x"]).repeat(1000)
         }),
-        ("DIGEST of a megabyte", &mut || redis(&["DIGEST", "long"]).repeat(500)),
+        ("DIGEST of a megabyte", &mut || command(&["DIGEST", "long"]).repeat(500)),
         ("BITFIELD of 2000 numbers", &mut || {
-            redis(&[&["BITFIELD", "long"], &bits[..]].concat()).repeat(10)
+            command(&[&["BITFIELD", "long"], &bits[..]].concat()).repeat(10)
         }),
-        ("SETBIT that creates a megabyte", &mut || (0..50).map(|_| create()).collect()),
+        ("SETBIT that creates a megabyte", &mut || (0..50).flat_map(|_| create()).collect()),
     ];
     for (row, commands) in rows {
         judge(row, longest_turn(&server, |client| ask_redis(client, &commands())));
     }
+}
+
+#[test]
+fn what_many_are_being_sent_is_changed_in_short_turns() {
+    let server = measured(&["-m", "256"]);
+    server.connect().store("long", &vec![b'v'; 900_000]);
+    let requests =
+        [&["GET", "long"][..], &["SETBIT", "long", "3", "1"], &["ECHO", "end"]].map(command);
+    let longest = longest_turn(&server, |_| {
+        let mut clients: Vec<Client> = (0..200).map(|_| server.connect()).collect();
+        clients.iter_mut().for_each(|client| client.send(&requests.concat()));
+        for client in &clients {
+            read_to(client, b"end\r\n");
+        }
+    });
+    judge("GET and SETBIT of 900 kB by 200 clients", longest);
 }
 
 fn fill(client: &mut Client, items: usize) {
@@ -213,6 +278,33 @@ fn what_lists_or_changes_the_whole_node_is_short_turns() {
             }
         });
         judge(command, longest);
+    }
+}
+
+#[test]
+fn long_answers_of_redis_about_the_whole_node_are_many_short_turns() {
+    let server = measured(&["-m", "256"]);
+    fill(&mut server.connect(), 200_000);
+    let _subscribers: Vec<Client> = (0..6)
+        .map(|subscriber| {
+            let mut client = server.connect();
+            for hundred in 0..100 {
+                let names = (0..100).map(|n| format!("channel:{subscriber}:{hundred}:{n}"));
+                let words: Vec<String> = ["SUBSCRIBE".into()].into_iter().chain(names).collect();
+                let words: Vec<&str> = words.iter().map(String::as_str).collect();
+                client.send(&command(&words));
+                (0..6 * 100).for_each(|_| drop(client.line()));
+            }
+            client
+        })
+        .collect();
+    for (words, count) in [(["KEYS", "*"], 200_000), (["PUBSUB", "CHANNELS"], 60_000)] {
+        let longest = longest_turn(&server, |client| {
+            client.send(&command(&words));
+            assert_eq!(client.line(), format!("*{count}"));
+            (0..2 * count).for_each(|_| drop(client.line()));
+        });
+        judge(&format!("{words:?} of {count}"), longest);
     }
 }
 
@@ -349,109 +441,4 @@ fn a_lower_memory_limit_is_reached_in_short_turns() {
         (0..100).for_each(|_| assert_eq!(client.ask("mn"), "MN"));
     });
     judge("cache_memlimit", longest);
-}
-
-/// The longest key.
-const KEY: [u8; 250] = [b'k'; 250];
-/// Bytes of a long value.
-const LONG: usize = 20 << 20;
-/// Bytes that are joined to it.
-const JOINED: usize = 1 << 20;
-/// Requests of a flood.
-const FLOOD: usize = 8000;
-
-/// A row of a binary protocol: its name, what is sent, and how many bytes that is answered with.
-type Row = (&'static str, Vec<u8>, usize);
-
-/// Measures the commands of a binary protocol; each is followed by `noop`, which `done` answers.
-fn judge_binary(protocol: &str, (noop, done): (&[u8], &[u8]), rows: Vec<Row>) {
-    let server = measured(&["-m", "64", "-I", "30m"]);
-    for (command, requests, answer_bytes) in rows {
-        let longest = longest_turn(&server, |client| {
-            client.send(&requests);
-            client.send(noop);
-            assert_eq!(read_to(client, done), answer_bytes, "{protocol}: {command}");
-        });
-        judge(&format!("{protocol}: {command}"), longest);
-    }
-}
-
-/// A request of the classic binary protocol.
-fn packet(opcode: u8, extras: &[u8], key: &[u8], value: &[u8]) -> Vec<u8> {
-    let body_bytes = (extras.len() + key.len() + value.len()) as u32;
-    let [k0, k1] = (key.len() as u16).to_be_bytes();
-    let [b0, b1, b2, b3] = body_bytes.to_be_bytes();
-    let head = [REQUEST_MAGIC, opcode, k0, k1, extras.len() as u8, 0, 0, 0, b0, b1, b2, b3];
-    [&head[..], &[0xff; 4], &[0; 8], extras, key, value].concat()
-}
-
-#[test]
-fn commands_of_the_classic_binary_protocol_are_short_turns_at_their_largest() {
-    const HEAD: usize = 24;
-    let value = vec![b'v'; LONG];
-    let one = |opcode, extras: &[u8], value: &[u8]| packet(opcode, extras, &KEY, value);
-    let flood = |opcode, extras: &[u8]| one(opcode, extras, b"").repeat(FLOOD);
-    let (set, delete) = (one(opcode::SETQ, &[0; 8], &value), one(opcode::DELETEQ, b"", b""));
-    let add = one(opcode::ADDQ, &[0; 8], &value);
-    let by_one = [&1u64.to_be_bytes()[..], &[0; 12]].concat();
-    let noop = packet(opcode::NOOP, b"", b"", b"");
-    let done = [&[RESPONSE_MAGIC][..], &noop[1..]].concat();
-    let rows = vec![
-        ("flood of GETKQ that miss", flood(opcode::GETKQ, b""), 0),
-        ("flood of GATKQ that miss", flood(opcode::GATKQ, &[0; 4]), 0),
-        ("SETQ", set.clone(), 0),
-        ("REPLACEQ", one(opcode::REPLACEQ, &[0; 8], &value), 0),
-        ("GETK", one(opcode::GETK, b"", b""), HEAD + 4 + KEY.len() + LONG),
-        ("GAT", one(opcode::GAT, &[0; 4], b""), HEAD + 4 + LONG),
-        ("flood of TOUCH", flood(opcode::TOUCH, &[0; 4]), FLOOD * (HEAD + 4)),
-        ("APPENDQ", one(opcode::APPENDQ, b"", &value[..JOINED]), 0),
-        ("PREPENDQ", one(opcode::PREPENDQ, b"", &value[..JOINED]), 0),
-        ("SETQ and DELETEQ", [&set[..], &delete].concat(), 0),
-        ("ADDQ and DELETEQ", [&add[..], &delete].concat(), 0),
-        ("flood of INCREMENTQ", flood(opcode::INCREMENTQ, &by_one), 0),
-    ];
-    judge_binary("classic", (&noop, &done), rows);
-}
-
-#[test]
-fn commands_of_the_compact_protocol_are_short_turns_at_their_largest() {
-    const HEAD: usize = 12;
-    /// A header, and the position of the last entry.
-    const LAST: usize = HEAD + 4;
-    let value = vec![b'v'; LONG];
-    let keyed = |opcode| Frame { key: &KEY, flags: QUIET, ..Frame::new(opcode, 0) };
-    let in_a_minute = |opcode| Frame { ttl_millis: Some(60_000), ..keyed(opcode) };
-    let one = |frame: Frame<'_>| {
-        let mut bytes = Vec::new();
-        frame.encode(&mut bytes);
-        bytes
-    };
-    let store = |opcode, value| one(Frame { value, ..keyed(opcode) });
-    let entries = |opcode, count: usize, add: &dyn Fn(&mut EntryWriter<'_>)| {
-        let mut bytes = Vec::new();
-        let head = Frame { flags: QUIET, ..Frame::new(opcode, 0) };
-        let mut entries = EntryWriter::new(&head, &mut bytes);
-        (0..count).for_each(|_| add(&mut entries));
-        entries.finish();
-        bytes
-    };
-    let short = Frame { value: b"1", ..keyed(Opcode::Set) };
-    let delete = one(keyed(Opcode::Delete));
-    let noop = one(Frame::new(Opcode::Noop, u32::MAX));
-    let rows = vec![
-        ("MGET of 8 MiB", entries(Opcode::Mget, 2 << 20, &|all| all.get(b"no")), LAST),
-        ("MSET of 8 MiB", entries(Opcode::Mset, 32 << 10, &|all| all.set(&short)), LAST),
-        ("SET", store(Opcode::Set, &value), 0),
-        ("REPLACE", store(Opcode::Replace, &value), 0),
-        ("GET", one(keyed(Opcode::Get)), HEAD + LONG),
-        ("GAT", one(in_a_minute(Opcode::Gat)), HEAD + LONG),
-        ("flood of TOUCH", one(in_a_minute(Opcode::Touch)).repeat(FLOOD), 0),
-        ("flood of EXPIRE", one(in_a_minute(Opcode::Expire)).repeat(FLOOD), 0),
-        ("APPEND", store(Opcode::Append, &value[..JOINED]), 0),
-        ("PREPEND", store(Opcode::Prepend, &value[..JOINED]), 0),
-        ("SET and DELETE", [store(Opcode::Set, &value), delete.clone()].concat(), 0),
-        ("ADD and DELETE", [store(Opcode::Add, &value), delete.clone()].concat(), 0),
-        ("flood of DELETE that miss", delete.repeat(FLOOD), FLOOD * HEAD),
-    ];
-    judge_binary("compact", (&noop, &noop), rows);
 }

@@ -6,7 +6,8 @@ mod live;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use live::{Client, Server};
+use live::resp::command;
+use live::{Client, Server, judges};
 use socket2::{Domain, Socket, Type};
 
 const MIB: u64 = 1 << 20;
@@ -97,7 +98,7 @@ fn long_answers_that_nobody_reads_are_not_piled_up() {
 
 #[test]
 fn computed_answers_that_nobody_reads_are_not_piled_up_either() {
-    const CLIENTS: usize = 40;
+    const CLIENTS: usize = 150;
     const NAMES: usize = 60_000;
     let mut server = start(&["-m", "64", "--connection-memory", "8MiB"]);
     let mut bystander = server.connect();
@@ -120,9 +121,9 @@ fn computed_answers_that_nobody_reads_are_not_piled_up_either() {
         for _ in 0..30 {
             assert_eq!(bystander.ask("get no1"), "END");
             std::thread::sleep(Duration::from_millis(10));
-            // One answer each, and what connections may hold together.
+            // What connections may hold together, and one answer of each core.
             let now = server.rss_bytes();
-            let most = before + (CLIENTS as u64 + 8) * MIB + SLACK;
+            let most = before + (8 + 2) * MIB + SLACK;
             assert!(now < most, "{now} bytes, from {before}: {}", &request[..20]);
         }
         drop(clients);
@@ -250,4 +251,172 @@ fn unfinished_values_are_bounded_and_answered_in_the_protocols_words() {
     server.wait_for("nothing to be held", |server| sum(server, "connection_bytes") == 0);
     bystander.store("long", &value);
     assert!(bystander.fetch("long") == Some(value));
+}
+
+#[test]
+fn a_long_command_waits_for_room_instead_of_being_refused() {
+    let server = Server::start(&["-t", "1", "-m", "128", "--connection-memory", "8MiB"]);
+    // Open transactions hold the memory, and one command may exceed it, but does not end.
+    let value = value(0, 61_000);
+    let open = [command(&["MULTI"]), command(&[b"SET", &b"a"[..], &value])].concat();
+    let _holders: Vec<Client> = (0..160)
+        .map(|_| {
+            let mut client = server.connect();
+            client.send(&open);
+            assert_eq!((client.line().as_str(), client.line().as_str()), ("+OK", "+QUEUED"));
+            client
+        })
+        .collect();
+    let mut unfinished = server.connect();
+    unfinished.send(b"*3\r\n$4\r\nMSET\r\n$1\r\nk\r\n$900000\r\n");
+    unfinished.send(&[b'v'; 80_000]);
+    for number in 0..10 {
+        let mut client = server.connect();
+        let key = format!("key{number}");
+        client.send(&command(&[b"SETEX", key.as_bytes(), b"60", &[b'x'; 300_000]]));
+        assert_eq!(client.line(), "+OK");
+    }
+}
+
+#[test]
+fn watches_that_wait_for_each_other_are_all_answered() {
+    let server = start(&["-m", "64", "--connection-memory", "8MiB"]);
+    let keys = (0..4000).map(|key| format!("watched{key:08}"));
+    let words: Vec<String> = std::iter::once("WATCH".into()).chain(keys).collect();
+    let session = [command(&words), command(&["UNWATCH"])].concat();
+    std::thread::scope(|scope| {
+        for _ in 0..100 {
+            scope.spawn(|| {
+                let mut client = server.connect();
+                client.send(&session);
+                let watched = client.line();
+                assert!(
+                    watched == "+OK" || watched.starts_with("-OOM connection memory"),
+                    "{watched}"
+                );
+                assert_eq!(client.line(), "+OK");
+            });
+        }
+    });
+}
+
+#[test]
+fn clients_that_fall_silent_keep_no_others_waiting() {
+    let half = [&b"*3\r\n$6\r\nAPPEND\r\n$1\r\na\r\n$60100\r\n"[..], &[b'x'; 60_000]].concat();
+    let keys = (0..4000).map(|key| format!("w{key:08}"));
+    let watch = command(&std::iter::once("WATCH".into()).chain(keys).collect::<Vec<String>>());
+    for beginning in [half, watch] {
+        let server = start(&["-m", "64", "--connection-memory", "8MiB"]);
+        let _silent: Vec<Client> = (0..240)
+            .map(|_| {
+                let mut client = server.connect();
+                client.try_send(&beginning);
+                client
+            })
+            .collect();
+        let mut bystander = server.connect();
+        for key in ["one", "another"] {
+            bystander.send(&command(&[b"SETEX", key.as_bytes(), b"60", &[b'x'; 100_000]]));
+            assert_eq!(bystander.line(), "+OK");
+        }
+    }
+}
+
+#[test]
+fn whoever_comes_last_is_not_behind_all_who_never_read() {
+    let server = start(&["-m", "64", "--connection-memory", "8MiB"]);
+    let mut bystander = server.connect();
+    store_all(&mut bystander);
+    let _silent: Vec<Client> = (0..400)
+        .map(|number| {
+            let mut client = narrow(&server);
+            client.send(format!("get big{}\r\n", number % KEYS).as_bytes());
+            client
+        })
+        .collect();
+    // Half of them are on another core, and each of the others keeps memory for a second.
+    for key in 0..KEYS {
+        assert!(bystander.ask(&format!("get big{key}")).starts_with("VALUE "));
+        bystander.take(VALUE_BYTES + 2);
+        assert_eq!(bystander.line(), "END");
+    }
+}
+
+#[test]
+fn whoever_leaves_while_its_value_waits_gives_up_its_place() {
+    let server = start(&["-m", "128", "--connection-memory", "8MiB", "-I", "8m"]);
+    let idle = server.stat("curr_connections");
+    let begin = |number: usize| {
+        let mut client = server.connect();
+        let head = format!("set big{number} 0 0 3000000\r\n");
+        client.send(&[head.as_bytes(), &[b'v'; 9000]].concat());
+        client
+    };
+    // The first are admitted and go on slowly; all others wait.
+    let mut clients: Vec<Client> = (0..50).map(begin).collect();
+    drop(clients.split_off(10));
+    let is_noticed = (0..60).any(|_| {
+        std::thread::sleep(Duration::from_millis(50));
+        clients.iter_mut().for_each(|client| client.send(&[b'v'; 20_000]));
+        server.stat("curr_connections") <= idle + 12
+    });
+    assert!(is_noticed, "{} of {idle} connections", server.stat("curr_connections"));
+}
+
+#[test]
+fn watched_keys_are_bounded() {
+    let server = start(&["-m", "128", "--connection-memory", "8MiB"]);
+    let mut client = server.connect();
+    let before = server.rss_bytes();
+    for number in 0..2000 {
+        let keys: Vec<Vec<u8>> =
+            (0..10).map(|key| format!("{number}:{key}{:0>2000}", 0).into_bytes()).collect();
+        let words: Vec<&[u8]> =
+            [&b"WATCH"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect();
+        client.send(&command(&words));
+        client.line();
+    }
+    assert!(server.rss_bytes() < before + SLACK, "{} of {before}", server.rss_bytes());
+    client.send(&command(&["MULTI"]));
+    client.send(&command(&["EXEC"]));
+    client.line();
+    assert!(client.line().starts_with("-EXECABORT"), "it cannot tell whether they have changed");
+}
+
+#[test]
+fn statistics_for_many_at_once_take_memory_for_a_few() {
+    let server = start(&["-m", "64"]);
+    let mut clients: Vec<Client> = (0..1000).map(|_| server.connect()).collect();
+    clients.iter_mut().for_each(|client| assert_eq!(client.ask("mn"), "MN"));
+    let before = server.rss_bytes();
+    server.forget_peak();
+    clients.iter_mut().for_each(|client| client.send(b"stats\r\nmn\r\n"));
+    for client in &mut clients {
+        while client.line() != "MN" {}
+    }
+    let most = server.peak_rss_bytes();
+    assert!(most < before + 24 * MIB || !judges(), "{most} bytes, from {before}");
+}
+
+#[test]
+fn lists_for_many_at_once_share_what_memory_there_is() {
+    let server = start(&["-m", "64", "--connection-memory", "8m"]);
+    let mut client = server.connect();
+    (0..3000).for_each(|key| client.store(&format!("{key:0>250}"), b"x"));
+    let mut clients: Vec<Client> = (0..800).map(|_| narrow(&server)).collect();
+    let before = server.rss_bytes();
+    server.forget_peak();
+    clients.iter_mut().for_each(|client| client.send(&command(&["SCAN", "0", "COUNT", "100000"])));
+    // Some read, and find all that they were told of, unless they are late.
+    for client in clients.iter_mut().rev().take(40) {
+        let Some(begin) = client.line_if_open() else { continue };
+        assert_eq!(begin, "*2");
+        client.line();
+        client.line();
+        let count: usize = client.line()[1..].parse().expect("a number of keys");
+        assert!(count > 0, "however little memory there is");
+        (0..count).for_each(|_| assert_eq!([client.line(), client.line()][1].len(), 250));
+    }
+    let most = server.peak_rss_bytes();
+    assert!(most < before + (8 + 16) * MIB + SLACK || !judges(), "{most} bytes, from {before}");
 }

@@ -4,11 +4,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringlane_cluster::frame::{AuthKey, LinkFrameError, Opened};
+use ringlane_cluster::frame::{LinkFrameError, Opened};
 use ringlane_cluster::handshake::{
     HEAD_BYTES, Handshake, HandshakeError, HandshakeStep, LinkSession, MESSAGE_BYTES_MAX, Party,
 };
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster::keys::{AuthKey, Keyring};
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer};
 use ringlane_cluster::membership::{
     Membership, MembershipEffect, MembershipEvent, MembershipSettings, Terms,
@@ -38,7 +39,7 @@ fn terms() -> Terms {
 }
 
 /// Two parties, the one that dials first.
-fn parties(keys: [Option<AuthKey>; 2]) -> [Arc<Party>; 2] {
+fn parties(keys: [Option<Keyring>; 2]) -> [Arc<Party>; 2] {
     let mut ids = ["a", "bb"];
     ids.sort_by_key(|id| NodeKey::of(id));
     let mut keys = keys.into_iter();
@@ -49,7 +50,7 @@ fn parties(keys: [Option<AuthKey>; 2]) -> [Arc<Party>; 2] {
             core_count: 2,
             hash_seed: 77,
             frame_bytes_max: 1 << 20,
-            clients: ClientEndpoint { ip: None, port: 11211, shard_ports: None },
+            clients: ClientEndpoint { port: 11211, ..ClientEndpoint::default() },
             terms: terms(),
             key: keys.next().expect("one for each"),
             listed: None,
@@ -57,8 +58,8 @@ fn parties(keys: [Option<AuthKey>; 2]) -> [Arc<Party>; 2] {
     })
 }
 
-fn key(choice: u8) -> Option<AuthKey> {
-    (choice != 0).then(|| AuthKey::from_file_contents(&[choice]))
+fn key(choice: u8) -> Option<Keyring> {
+    (choice != 0).then(|| AuthKey::from_file_contents(&[choice]).into())
 }
 
 /// Two nodes shake hands over a network that may change what they say, then send frames.
@@ -69,8 +70,8 @@ fn meet(choices: &mut Choices<'_>) {
     let peer = Peer { node: NodeKey::of(&acceptor.id), core: choices.pick(&[0, 1, core, 2]) };
     let mut wire = Vec::new();
     let mut sides = [
-        Handshake::dial(dialler, core, peer, 0, [1; 16], &mut wire),
-        Handshake::accept(acceptor, [2; 16]),
+        Handshake::dial(dialler, core, peer, 0, [1; 32], &mut wire),
+        Handshake::accept(acceptor, [2; 32]),
     ];
     let mut sessions: [Option<Box<LinkSession>>; 2] = [None, None];
     let mut tampered = false;
@@ -104,10 +105,10 @@ fn frames(mut from: LinkSession, mut to: LinkSession, keyed: bool, choices: &mut
         from.sealer.end(start, &mut wire);
         if choices.byte().is_multiple_of(4) && !sent.is_empty() {
             let again = &sent[choices.below(sent.len())];
-            assert_eq!(to.opener.open(again), Err(LinkFrameError::Replayed));
+            assert_eq!(to.opener.open(again, &mut Vec::new()), Err(LinkFrameError::Replayed));
         }
         let tampered = choices.tamper(&mut wire);
-        match to.opener.open(&wire) {
+        match to.opener.open(&wire, &mut Vec::new()) {
             Ok(Opened::Frame { consumed, body: got }) => {
                 assert!(consumed <= wire.len());
                 assert!(tampered || got == body, "a frame is another than was sent");
@@ -136,9 +137,9 @@ fn overhear(choices: &mut Choices<'_>) {
     let mut out = Vec::new();
     let mut side = if choice & 2 == 0 {
         let peer = Peer { node: NodeKey::of(&acceptor.id), core: 0 };
-        Handshake::dial(dialler, 0, peer, 0, [1; 16], &mut out)
+        Handshake::dial(dialler, 0, peer, 0, [1; 32], &mut out)
     } else {
-        Handshake::accept(acceptor, [2; 16])
+        Handshake::accept(acceptor, [2; 32])
     };
     while !choices.is_empty() {
         let mut message = b"RLh1".to_vec();
@@ -219,7 +220,7 @@ fn gossip(choices: &mut Choices<'_>) {
             }
             1 if choices.byte() < 8 => member.handle(MembershipEvent::Leave, now, &mut effects),
             _ => {
-                let mut bytes = b"RLg3".to_vec();
+                let mut bytes = b"RLg4".to_vec();
                 let kind = choices.byte() % 6;
                 bytes.put_u8(kind);
                 terms().write(&mut bytes);

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::live::Noise;
+use crate::live::resp::command;
 use crate::scene::{Attack, Scene, Setup};
 use crate::traffic::{exchange, pour, push};
 
@@ -14,14 +15,6 @@ pub const ATTACKS: [Attack; 4] = [
     Attack { name: "a million subscriptions", setup: Setup::Plain, run: million },
     Attack { name: "subscriptions that come and go", setup: Setup::Plain, run: storm },
 ];
-
-fn command(words: &[&str]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
-    }
-    bytes
-}
 
 const PONG: &[u8] = b"+PONG\r\n";
 

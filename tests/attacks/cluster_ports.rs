@@ -1,4 +1,4 @@
-//! Strangers at the ports that are for other nodes: garbage, forgeries, and floods of both.
+//! Outsiders at the ports that are for other nodes: garbage, forgeries, and floods of both.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
@@ -30,9 +30,9 @@ pub const ATTACKS: [Attack; 8] = [
 
 /// An envelope of gossip: what it is, what the sender takes for the cluster's terms, and a body.
 fn envelope(kind: u8, terms: [u64; 2], sender: u64, sequence: u64, body: &[u8]) -> Vec<u8> {
-    let mut bytes = b"RLg1".to_vec();
+    let mut bytes = b"RLg4".to_vec();
     bytes.push(kind);
-    for word in [terms[0], terms[1], sender, 1, sequence] {
+    for word in [terms[0], terms[1], sender, 1, sequence, 0, 0] {
         bytes.extend(word.to_le_bytes());
     }
     bytes.extend_from_slice(body);
@@ -59,7 +59,7 @@ fn datagrams(scene: &Scene, noise: &mut Noise) {
         let bytes = match round % 4 {
             0 => garbage,
             1 => envelope(noise.below(8) as u8, [0, 0], noise.next(), round, &garbage),
-            2 => [&b"RLg1"[..], &garbage].concat(),
+            2 => [&b"RLg4"[..], &garbage].concat(),
             _ => envelope(1, [0, 0], 1, round, b""),
         };
         sent += socket.send(&bytes).unwrap_or(0);
@@ -124,27 +124,20 @@ fn forged_welcome(scene: &Scene, _: &mut Noise) {
         [bytes, address.clone(), address].concat()
     };
     // Asked with wrong terms, a node may tell the right ones.
-    socket.send(&envelope(1, [0, 0], 1, 1, b"")).expect("it is sent");
+    socket.send(&envelope(1, [0, 0], 1, 1, &[0; 400])).expect("it is sent");
     let mut terms = [0; 2];
-    if let Ok(length) = socket.recv(&mut chunk)
-        && length >= 21
-    {
+    if socket.recv(&mut chunk).is_ok() {
         let word = |at: usize| u64::from_le_bytes(chunk[at..at + 8].try_into().expect("eight"));
         terms = [word(5), word(13)];
     }
     let me = identity(b"evil", 1, socket.local_addr().expect("an address").port());
-    socket.send(&envelope(1, terms, 12_345, 2, &me)).expect("it is sent");
-    let mut id = scene.cluster.to_string().into_bytes();
-    if let Ok(length) = socket.recv(&mut chunk)
-        && length > 46
-        && length > 46 + chunk[45] as usize
-    {
-        id = chunk[46..46 + chunk[45] as usize].to_vec();
-    }
+    let (id, evil) =
+        (scene.cluster.to_string().into_bytes(), ringlane_cluster::identity::NodeKey::of("evil").0);
     for boot in [1 << 63, u64::MAX - 1, 2] {
         let itself = identity(&id, boot, scene.cluster.port());
-        let body = [&me[..], &itself].concat();
-        let _ = socket.send(&envelope(2, terms, 12_345, 3 + boot % 7, &body));
+        // Its nonce is a guess: the node has never asked.
+        let body = [&[0; 8][..], &me, &itself].concat();
+        let _ = socket.send(&envelope(2, terms, evil, 3 + boot % 7, &body));
     }
     sleep(Duration::from_millis(1500));
 }

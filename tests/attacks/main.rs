@@ -1,4 +1,4 @@
-//! Attacks on a running server: whatever clients and strangers do, a bystander is served in time, and
+//! Attacks on a running server: whatever clients and outsiders do, a bystander is served in time, and
 //! afterwards memory, descriptors, connections and data are as before.
 //!
 //! Each attack runs once in about two seconds. `RINGLANE_ATTACK_SECONDS=3600` repeats all of them in
@@ -8,11 +8,12 @@
 //!
 //! How long the bystander waits is printed, and judged only by `RINGLANE_ATTACK_P99_MILLIS=5` on a
 //! release build and a machine that has nothing else to do: on a busy one it says more about the
-//! machine. With `RINGLANE_ATTACK_FIGURES=shown` memory is not judged either, for builds that check
+//! machine. With `RINGLANE_FIGURES=shown` memory is not judged either, for builds that check
 //! themselves.
 
 mod channels;
 mod cluster_ports;
+mod collections;
 mod floods;
 mod limits;
 #[path = "../live/mod.rs"]
@@ -123,12 +124,17 @@ fn subscribers() {
 }
 
 #[test]
+fn collections() {
+    once(&collections::ATTACKS);
+}
+
+#[test]
 fn transactions() {
     once(&transactions::ATTACKS);
 }
 
 #[test]
-fn strangers_at_the_cluster_ports() {
+fn outsiders_at_the_cluster_ports() {
     once(&cluster_ports::ATTACKS);
 }
 
@@ -139,12 +145,13 @@ fn all_of_them_for_as_long_as_asked() {
     let seed = seed();
     println!("RINGLANE_SEED={seed}, {seconds} s");
     let mut noise = Noise::new(seed);
-    let lists: [&[Attack]; 7] = [
+    let lists: [&[Attack]; 8] = [
         &stalls::ATTACKS,
         &resets::ATTACKS,
         &floods::ATTACKS,
         &limits::ATTACKS,
         &channels::ATTACKS,
+        &collections::ATTACKS,
         &transactions::ATTACKS,
         &cluster_ports::ATTACKS,
     ];

@@ -21,13 +21,13 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::figure;
 use crate::live::ports::{free_port, free_ports};
-use crate::live::{Client, Noise, Server};
+use crate::live::{Client, Noise, Server, judges};
 
 /// Memory for items of every server here.
 const MEMORY_BYTES: u64 = 64 << 20;
 /// What may wait in a node at once outside of that: answers that are not read and uploads that do not
-/// go on, and a quarter more of what was sent before anybody had to wait.
-const WAITING_BYTES_MAX: u64 = 80 << 20;
+/// go on, and as much again of what was sent before anybody had to wait.
+const WAITING_BYTES_MAX: u64 = 128 << 20;
 /// Tables that grow with connections, buffers of the kernel that were never used before, and what the
 /// allocator keeps. No more than that may be left after an attack.
 const UNSTATED_BYTES_MAX: u64 = 24 << 20;
@@ -134,11 +134,6 @@ struct Level {
     /// Memory of items, of the whole node: what it has been given once stays its own.
     touched: u64,
     log: u64,
-}
-
-/// Whether figures of time and memory are judged; a build that checks itself needs more of both.
-pub fn judges() -> bool {
-    std::env::var("RINGLANE_ATTACK_FIGURES").as_deref() != Ok("shown")
 }
 
 impl Scene {

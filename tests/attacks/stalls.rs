@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::live::Noise;
-use crate::scene::{Attack, Scene, Setup, judges};
+use crate::live::{Noise, judges};
+use crate::scene::{Attack, Scene, Setup};
 use crate::traffic::{classic, exchange, push};
 
 pub const ATTACKS: [Attack; 11] = [

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::live::Noise;
+use crate::live::resp::command;
 use crate::scene::{Attack, Scene, Setup};
 use crate::traffic::{at_once, exchange, pour, push};
 
@@ -14,14 +15,6 @@ pub const ATTACKS: [Attack; 4] = [
 ];
 
 const PONG: &[u8] = b"+PONG\r\n";
-
-fn command(words: &[&str]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
-    }
-    bytes
-}
 
 fn transaction(commands: &[u8]) -> Vec<u8> {
     [&command(&["MULTI"])[..], commands, &command(&["EXEC"])].concat()

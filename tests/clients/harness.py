@@ -91,6 +91,11 @@ def server(binary, *arguments):
     assert status == 0, f"exit code {status} after SIGTERM"
 
 
+def judges():
+    """Whether memory is judged: not with RINGLANE_FIGURES=shown, for builds that check themselves."""
+    return os.environ.get("RINGLANE_FIGURES") != "shown"
+
+
 def every_core():
     return len(os.sched_getaffinity(0))
 
@@ -118,6 +123,27 @@ def require_program(*names):
     if missing:
         print(f"SKIPPED: no program {', '.join(missing)}", flush=True)
         sys.exit(77)
+
+
+def require_packages(*packages):
+    """The same for Node.js."""
+    require_program("node")
+    for package in packages:
+        found = subprocess.run(["node", "-e", f"require('{package}')"], capture_output=True)
+        if found.returncode != 0:
+            print(f"SKIPPED: no npm package {package}; install it and point NODE_PATH there", flush=True)
+            sys.exit(77)
+
+
+def try_node(script, *packages):
+    """Runs a script for Node.js, which gets the server's address, with one core and with all."""
+    require_packages(*packages)
+    binary = binary_from_arguments()
+    path = os.path.join(os.path.dirname(os.path.abspath(__file__)), script)
+    for cores in core_counts():
+        with server(binary, 64, cores) as running:
+            subprocess.run(["node", path, running.address], check=True, timeout=120)
+        print(f"{', '.join(packages)}, {cores} cores: all answers right", flush=True)
 
 
 def binary_from_arguments():

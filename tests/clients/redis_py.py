@@ -4,7 +4,7 @@ import time
 
 from harness import binary_from_arguments, core_counts, require, server
 
-redis, pymemcache = require("redis", "pymemcache.client.base")
+redis, pymemcache, cache = require("redis", "pymemcache.client.base", "redis.cache")
 
 
 def strings(client):
@@ -147,6 +147,30 @@ def beside_memcached(client, running):
     other.close()
 
 
+def caching(running):
+    """A client that keeps what it has read, and hears of changes by anybody."""
+    keeper = redis.Redis(port=running.port, protocol=3, cache_config=cache.CacheConfig(), decode_responses=True)
+    other = pymemcache.Client(("127.0.0.1", running.port), default_noreply=False)
+    other.set("kept", "1")
+    assert keeper.get("kept") == "1" and keeper.get_cache().size == 1
+    assert keeper.info()["tracking_clients"] >= 1
+    for change in (
+        lambda: other.set("kept", "2"),
+        lambda: other.delete("kept"),
+        lambda: other.set("kept", "3"),
+        other.flush_all,
+    ):
+        change()
+        time.sleep(0.05)
+        expected = other.get("kept")
+        assert keeper.get("kept") == (expected and expected.decode())
+    other.set_many({f"kept{number}": str(number) for number in range(100)})
+    names = [f"kept{number}" for number in range(100)]
+    assert keeper.mget(names) == keeper.mget(names) == [str(number) for number in range(100)]
+    other.close()
+    keeper.close()
+
+
 def main():
     binary = binary_from_arguments()
     for cores in core_counts():
@@ -163,6 +187,7 @@ def main():
                 beside_memcached(client, running)
                 assert client.info()["redis_version"] and client.dbsize() > 0
                 client.close()
+            caching(running)
             print(f"redis-py {redis.__version__}: right answers from {cores} cores")
 
 

@@ -1,6 +1,7 @@
 //! A message reaches the subscribers of all nodes, wherever it was published.
 
 use crate::live::Client;
+use crate::live::resp::command;
 use crate::nodes::Cluster;
 
 /// Subscribers of each node, more than it has cores.
@@ -8,9 +9,7 @@ const SUBSCRIBERS: usize = 4;
 const MESSAGES: usize = 100;
 
 fn send(client: &mut Client, words: &[&str]) {
-    let mut bytes = format!("*{}\r\n", words.len());
-    words.iter().for_each(|word| bytes += &format!("${}\r\n{word}\r\n", word.len()));
-    client.send(bytes.as_bytes());
+    client.send(&command(words));
 }
 
 /// The next lines, which must be these but for lengths.

@@ -1,6 +1,8 @@
 //! Where one replica answers a read: a key that has a copy is found through every node, whichever node
 //! goes, comes back, joins or leaves.
 
+use std::time::{Duration, Instant};
+
 use crate::nodes::{Cluster, Node, wait_for};
 
 const KEYS: usize = 400;
@@ -25,6 +27,21 @@ fn has(client: &mut crate::live::Client, number: usize) -> bool {
     true
 }
 
+/// Stores all keys, and waits until each is on `replicas` nodes.
+fn store_all(cluster: &Cluster, replicas: usize) {
+    let mut client = cluster.nodes[0].client();
+    (0..KEYS).for_each(|number| client.store(&key(number), number.to_string().as_bytes()));
+    wait_for_copies(cluster, replicas);
+}
+
+/// Waits until as many nodes have each key.
+fn wait_for_copies(cluster: &Cluster, replicas: usize) {
+    let items =
+        |node: &Node| node.client().stats()["curr_items"].parse::<usize>().expect("a number");
+    let all = || cluster.up().map(items).sum::<usize>() == replicas * KEYS;
+    wait_for(&format!("{replicas} copies"), all);
+}
+
 /// Every node that runs is asked for every key.
 fn all_are_found(cluster: &Cluster, when: &str) {
     for node in cluster.up() {
@@ -39,12 +56,7 @@ fn a_key_with_a_copy_is_found_through_every_node() {
     for replicas in ["2", "3"] {
         let flags = ["--replicas", replicas, "--write-quorum", "1", "--read-quorum", "1"];
         let Some(mut cluster) = Cluster::form(4, &flags) else { return };
-        let mut client = cluster.nodes[0].client();
-        (0..KEYS).for_each(|number| client.store(&key(number), number.to_string().as_bytes()));
-        let items =
-            |node: &Node| node.client().stats()["curr_items"].parse::<usize>().expect("a number");
-        let copies = replicas.parse::<usize>().expect("a number") * KEYS;
-        wait_for("all copies", || cluster.nodes.iter().map(items).sum::<usize>() == copies);
+        store_all(&cluster, replicas.parse().expect("a number"));
 
         cluster.nodes[3].kill();
         cluster.wait_state(3, "dead");
@@ -58,5 +70,54 @@ fn a_key_with_a_copy_is_found_through_every_node() {
         cluster.wait_ready();
         cluster.nodes[1].leave();
         all_are_found(&cluster, "after one has left");
+    }
+}
+
+#[test]
+fn copies_of_a_dead_node_are_made_again_and_given_up_when_it_returns() {
+    let quorums = ["--replicas", "2", "--write-quorum", "1", "--read-quorum", "1"];
+    let flags = [&quorums[..], &["--replace-after", "1s"]].concat();
+    let Some(mut cluster) = Cluster::form(4, &flags) else { return };
+    store_all(&cluster, 2);
+    cluster.nodes[3].freeze();
+    wait_for_copies(&cluster, 2);
+    cluster.nodes[3].resume();
+    cluster.wait_ready();
+    wait_for_copies(&cluster, 2);
+    // Each of the next two has the only other copy of some keys of the one before.
+    cluster.nodes[3].kill();
+    wait_for_copies(&cluster, 2);
+    cluster.nodes[2].kill();
+    all_are_found(&cluster, "after two have died one after the other");
+}
+
+#[test]
+fn no_read_waits_for_a_replica_that_has_stopped() {
+    // Nobody takes the node for dead meanwhile, and a read that waits for it takes the whole timeout.
+    let patience = ["--dead-after", "60s", "--operation-timeout", "20s"];
+    for (nodes, [replicas, write, read]) in [(3, ["2", "1", "1"]), (4, ["3", "2", "2"])] {
+        let quorums = ["--replicas", replicas, "--write-quorum", write, "--read-quorum", read];
+        let Some(mut cluster) = Cluster::form(nodes, &[&quorums[..], &patience].concat()) else {
+            return;
+        };
+        store_all(&cluster, replicas.parse().expect("a number"));
+        cluster.nodes[nodes - 1].freeze();
+        let mut slowest = Duration::ZERO;
+        for node in cluster.up() {
+            let mut client = node.client();
+            for number in 0..KEYS {
+                let begun = Instant::now();
+                assert!(client.ask(&format!("get {}", key(number))).starts_with("VALUE "));
+                assert_eq!((client.line(), client.line()), (number.to_string(), "END".into()));
+                assert!(client.ask(&format!("mg {} v", key(number))).starts_with("VA "));
+                client.line();
+                slowest = slowest.max(begun.elapsed());
+            }
+        }
+        println!("{replicas} replicas: the slowest of {KEYS} reads took {slowest:?}");
+        assert!(slowest < Duration::from_secs(3), "a read took {slowest:?}");
+        let hedged: u64 = cluster.up().map(|node| node.figure("hedged")).sum();
+        assert!((1..100).contains(&hedged), "{hedged} reads were hedged");
+        cluster.nodes[nodes - 1].resume();
     }
 }

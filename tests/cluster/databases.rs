@@ -6,6 +6,7 @@ use ringlane_protocol::compact::{Opcode, Status};
 use crate::THREE_COPIES;
 use crate::compact;
 use crate::live::Client;
+use crate::live::resp::command;
 use crate::nodes::{Cluster, wait_for};
 
 const KEYS: usize = 40;
@@ -14,9 +15,7 @@ const DATABASES: [u8; 3] = [0, 5, 15];
 
 /// What a node answers to a command of Redis' protocol: a line, or the string that it announces.
 fn ask(client: &mut Client, words: &[&str]) -> String {
-    let words: Vec<String> =
-        words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-    client.send(format!("*{}\r\n{}", words.len(), words.concat()).as_bytes());
+    client.send(&command(words));
     let head = client.line();
     match head.strip_prefix('$').map(|bytes| bytes.parse::<usize>()) {
         Some(Ok(bytes)) => {

@@ -400,3 +400,15 @@ fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
         assert_eq!(get(&mut client, key), b"short");
     }
 }
+
+#[test]
+fn nothing_overtakes_a_long_value_on_its_way_to_the_only_copy() {
+    let Some(cluster) = Cluster::form(2, &[]) else { return };
+    let (mut client, value) = (cluster.nodes[0].client(), "v".repeat(100_000));
+    for key in 0..40 {
+        let long = format!("ms {key} 100000\r\n{value}\r\n");
+        client.send(format!("mg {key}\r\n{long}mg {key} s\r\n{long}md {key}\r\n").as_bytes());
+        assert_eq!([(); 5].map(|()| client.line()), ["EN", "HD", "HD s100000", "HD", "HD"]);
+        assert_eq!(client.ask(&format!("mg {key}")), "EN");
+    }
+}

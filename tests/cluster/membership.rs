@@ -135,7 +135,7 @@ fn key_file(name: &str, contents: &str) -> PathBuf {
 }
 
 #[test]
-fn strangers_are_refused_with_a_reason_and_the_cluster_goes_on() {
+fn outsiders_are_refused_with_a_reason_and_the_cluster_goes_on() {
     let (ours, theirs) = (
         key_file("ours.key", "a secret of all of them\n"),
         key_file("theirs.key", "the secret of another cluster\n"),
@@ -144,9 +144,9 @@ fn strangers_are_refused_with_a_reason_and_the_cluster_goes_on() {
     let (ours, theirs) = (key(&ours), key(&theirs));
     let own = [&*ours[0], &*ours[1]];
     let Some(cluster) = Cluster::form(2, &own) else { return };
-    let load = Load::start("strangers", &cluster.addresses(), PLAN);
+    let load = Load::start("outsiders", &cluster.addresses(), PLAN);
     let parameters = "differ";
-    let strangers: [(&str, Vec<&str>, &str); 4] = [
+    let outsiders: [(&str, Vec<&str>, &str); 4] = [
         (
             "name",
             vec![own[0], own[1], "--cluster-name", "another"],
@@ -156,12 +156,12 @@ fn strangers_are_refused_with_a_reason_and_the_cluster_goes_on() {
         ("copies", vec![own[0], own[1], "--replicas", "2"], parameters),
         ("key", vec![&*theirs[0], &*theirs[1]], "its cluster key is missing or differs"),
     ];
-    for (id, flags, reason) in strangers {
+    for (id, flags, reason) in outsiders {
         let flags = [&["-t", "1", "-m", "64"][..], &flags].concat();
-        let mut stranger = Node::new(id, cluster.nodes.first(), &flags);
-        assert!(stranger.start());
+        let mut outsider = Node::new(id, cluster.nodes.first(), &flags);
+        assert!(outsider.start());
         wait_for(&format!("{reason:?} about {id}"), || {
-            let ip = stranger.address().ip().to_string();
+            let ip = outsider.address().ip().to_string();
             let said = cluster.nodes[0].said();
             said.lines().any(|line| line.contains(&ip) && line.contains(reason))
         });

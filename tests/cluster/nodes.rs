@@ -18,6 +18,8 @@ use crate::live::{self, Client};
 pub const PATIENCE: Duration = Duration::from_secs(40);
 /// Where every node takes clients, at its own address.
 const CLIENT_PORT: u16 = 11311;
+/// Where every node serves its admin pages.
+const ADMIN_PORT: u16 = 9310;
 /// Where every node takes other nodes.
 pub const CLUSTER_PORT: u16 = 7100;
 
@@ -87,7 +89,8 @@ impl Node {
         let mut child = Command::new(&words[0])
             .args(&words[1..])
             .args(["-l", &self.ip.to_string(), "-p", &CLIENT_PORT.to_string()])
-            .args(["--log", "info", "--node-id", &self.id])
+            .args(["--allow-anonymous", "--log", "info", "--node-id", &self.id])
+            .args(["--admin", &self.admin_address()])
             .args(["--cluster-listen", &format!("{}:{CLUSTER_PORT}", self.ip)])
             .args(&self.flags)
             .stdin(Stdio::null())
@@ -162,6 +165,11 @@ impl Node {
     /// Where it takes other nodes.
     pub fn cluster_address(&self) -> SocketAddr {
         (self.ip, CLUSTER_PORT).into()
+    }
+
+    /// Where it serves its admin pages.
+    pub fn admin_address(&self) -> String {
+        format!("{}:{ADMIN_PORT}", self.ip)
     }
 
     /// Its process id.

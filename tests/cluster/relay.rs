@@ -22,7 +22,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// The relay; it ends when dropped, and with the nodes.
 pub struct Relay {
     end: Arc<AtomicBool>,
+    heard: Heard,
 }
+
+/// All bytes that have passed.
+type Heard = Arc<Mutex<Vec<u8>>>;
 
 /// A datagram on its way: which front it comes from, and whom it is for.
 type Held = (usize, SocketAddr, Vec<u8>);
@@ -49,6 +53,7 @@ impl Relay {
     /// some of `millis` in each direction.
     pub fn start(nodes: &[(Ipv4Addr, Ipv4Addr)], millis: Range<u64>) -> Self {
         let end = Arc::new(AtomicBool::new(false));
+        let heard = Heard::default();
         let bind = |(front, _): &(Ipv4Addr, Ipv4Addr)| {
             let socket = UdpSocket::bind((*front, CLUSTER_PORT)).expect("an address of our own");
             socket.set_read_timeout(Some(Duration::from_millis(50))).expect("above zero");
@@ -59,6 +64,7 @@ impl Relay {
         for (number, (front, own)) in nodes.iter().copied().enumerate() {
             let (ended, fronts, held) = (end.clone(), fronts.clone(), held.clone());
             let owns: Vec<Ipv4Addr> = nodes.iter().map(|(_, own)| *own).collect();
+            let (of_gossip, of_links) = (heard.clone(), heard.clone());
             let mut delays = Delays::new(&millis, number);
             std::thread::spawn(move || {
                 let mut buffer = [0; 2048];
@@ -69,6 +75,7 @@ impl Relay {
                         continue;
                     };
                     let due = Instant::now() + delays.next();
+                    of_gossip.lock().expect("no panic while it is held").extend(&buffer[..bytes]);
                     count += owns.len();
                     let to = (own, CLUSTER_PORT).into();
                     let datagram = (from, to, buffer[..bytes].to_vec());
@@ -78,7 +85,7 @@ impl Relay {
             let listener = TcpListener::bind((front, CLUSTER_PORT)).expect("an address of our own");
             listener.set_nonblocking(true).expect("a listener");
             let (ended, millis) = (end.clone(), millis.clone());
-            std::thread::spawn(move || accept(&listener, own, &millis, &ended));
+            std::thread::spawn(move || accept(&listener, &of_links, own, &millis, &ended));
         }
         let ended = end.clone();
         std::thread::spawn(move || {
@@ -93,7 +100,13 @@ impl Relay {
                 }
             }
         });
-        Self { end }
+        Self { end, heard }
+    }
+
+    /// Whether an eavesdropper has seen these bytes.
+    pub fn has_heard(&self, bytes: &[u8]) -> bool {
+        memchr::memmem::find(&self.heard.lock().expect("no panic while it is held"), bytes)
+            .is_some()
     }
 }
 
@@ -103,7 +116,13 @@ impl Drop for Relay {
     }
 }
 
-fn accept(listener: &TcpListener, own: Ipv4Addr, millis: &Range<u64>, end: &AtomicBool) {
+fn accept(
+    listener: &TcpListener,
+    heard: &Heard,
+    own: Ipv4Addr,
+    millis: &Range<u64>,
+    end: &AtomicBool,
+) {
     let mut count = 0;
     while !end.load(Ordering::Relaxed) {
         match listener.accept() {
@@ -115,7 +134,7 @@ fn accept(listener: &TcpListener, own: Ipv4Addr, millis: &Range<u64>, end: &Atom
                     count += 1;
                     let _ = from.set_nodelay(true);
                     let clone = |stream: &TcpStream| stream.try_clone().expect("a descriptor");
-                    pass_on(clone(from), clone(to), Delays::new(millis, count));
+                    pass_on(clone(from), clone(to), heard.clone(), Delays::new(millis, count));
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -127,12 +146,13 @@ fn accept(listener: &TcpListener, own: Ipv4Addr, millis: &Range<u64>, end: &Atom
 }
 
 /// Passes bytes on in their order, each piece when its time has come.
-fn pass_on(mut from: TcpStream, mut to: TcpStream, mut delays: Delays) {
+fn pass_on(mut from: TcpStream, mut to: TcpStream, heard: Heard, mut delays: Delays) {
     let (sender, pieces) = mpsc::channel::<(Instant, Vec<u8>)>();
     std::thread::spawn(move || {
         let mut buffer = [0; 16 << 10];
         while let Ok(bytes @ 1..) = from.read(&mut buffer) {
             let due = Instant::now() + delays.next();
+            heard.lock().expect("no panic while it is held").extend(&buffer[..bytes]);
             if sender.send((due, buffer[..bytes].to_vec())).is_err() {
                 break;
             }

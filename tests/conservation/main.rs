@@ -27,7 +27,7 @@ use worker::{SIZES, Shared, Worker, long_value};
 /// Clients of a phase, each with eight connections.
 const CLIENTS: u32 = 3;
 /// What all phases take together, unless told otherwise.
-const SECONDS: u64 = 42;
+const SECONDS: u64 = 60;
 /// Longest phase; a longer run repeats them with other seeds.
 const PHASE_SECONDS_MAX: u64 = 60;
 

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 #[path = "../support/ports.rs"]
 pub mod ports;
+#[path = "../support/resp.rs"]
+pub mod resp;
 #[path = "../support/subject.rs"]
 pub mod subject;
 
@@ -20,6 +22,12 @@ pub use subject::binary;
 /// Longest wait for anything, far beyond what a busy machine needs: a test that meets it has
 /// found a hang.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Whether figures of time and memory are judged: not with `RINGLANE_FIGURES=shown`, for builds that
+/// check themselves and need more of both.
+pub fn judges() -> bool {
+    std::env::var("RINGLANE_FIGURES").as_deref() != Ok("shown")
+}
 
 /// One running server on a free port of 127.0.0.1; killed when dropped.
 pub struct Server {

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use crate::live::resp::command;
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::DETAILS;
 use ringlane_protocol::compact::{Opcode, Status, login_value};
@@ -74,7 +75,7 @@ impl Speaker {
                 if status == Status::Ok { Ok(()) } else { Err(said.into_owned()) }
             }
             Protocol::Redis => {
-                self.send(&[&redis(&[b"AUTH", credentials.user, credentials.password])])?;
+                self.send(&[&command(&[b"AUTH", credentials.user, credentials.password])])?;
                 expect(&self.line()?, "+OK")
             }
         }
@@ -108,7 +109,7 @@ impl Speaker {
                 if status == Status::Ok { Ok(version) } else { Err(format!("stored: {status:?}")) }
             }
             Protocol::Redis => {
-                self.send(&[&redis(&[b"SET", key.as_bytes(), value])])?;
+                self.send(&[&command(&[b"SET", key.as_bytes(), value])])?;
                 expect(&self.line()?, "+OK").map(|()| None)
             }
         }
@@ -158,7 +159,7 @@ impl Speaker {
                 }
             }
             Protocol::Redis => {
-                self.send(&[&redis(&[b"GET", key.as_bytes()])])?;
+                self.send(&[&command(&[b"GET", key.as_bytes()])])?;
                 let header = self.line()?;
                 let bytes = header.strip_prefix('$').and_then(|bytes| bytes.parse().ok());
                 let value = self.exactly(bytes.ok_or(header)?)?;
@@ -308,16 +309,6 @@ fn classic(opcode: u8, key: &str, extras: u8, value_bytes: usize) -> Vec<u8> {
     head.extend(((usize::from(extras) + key.len() + value_bytes) as u32).to_be_bytes());
     head.extend([0; 12]);
     head
-}
-
-/// A command of Redis' protocol.
-fn redis(words: &[&[u8]]) -> Vec<u8> {
-    let mut command = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        command.extend(format!("${}\r\n", word.len()).bytes());
-        command.extend([word, &b"\r\n"[..]].concat());
-    }
-    command
 }
 
 fn expect(answer: &str, wanted: &str) -> Result<(), String> {

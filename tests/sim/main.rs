@@ -85,6 +85,7 @@ fn acknowledged_writes_survive_and_replicas_converge() {
         ("refused connections", totals.refused),
         ("joins", totals.joins),
         ("leaves", totals.leaves),
+        ("reads hedged", totals.hedged),
         ("hints handed over", totals.hints),
         ("read repairs", totals.repairs),
         ("records filled", totals.filled),
@@ -97,6 +98,7 @@ fn acknowledged_writes_survive_and_replicas_converge() {
     ] {
         assert!(times > 0, "no {what} in {count} seeds");
     }
+    assert!(totals.crashes_beyond > 0 || count < 1000, "no node died beside a replaced one");
 }
 
 #[test]
@@ -161,6 +163,11 @@ fn repairs_and_hints_that_never_arrive_are_caught() {
     assert!(is_caught(Sabotage::SkipRepair));
 }
 
+#[test]
+fn a_hedge_that_is_answered_without_a_quorum_is_caught() {
+    assert!(is_caught(Sabotage::TrustHedges));
+}
+
 /// Runs clusters where one replica answers a read. The first complaint.
 fn seek_copies(seeds: std::ops::Range<u64>, sabotage: Option<Sabotage>) -> Result<u32, String> {
     let found = seeds.map(|seed| {
@@ -174,6 +181,29 @@ fn every_node_finds_each_key_that_has_a_copy() {
     let count = if cfg!(debug_assertions) { 8 } else { 100 };
     let found = seek_copies(1..1 + count, None).unwrap_or_else(|why| panic!("{why}"));
     println!("{found} reads of {count} seeds found their keys");
+}
+
+#[test]
+fn copies_of_a_dead_node_are_made_again_before_the_next_one_dies() {
+    let count = if cfg!(debug_assertions) { 9 } else { 300 };
+    for seed in 1..1 + count {
+        let lost = World::lose_one_after_the_other(seed, None);
+        lost.unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+}
+
+#[test]
+fn copies_that_are_reported_and_not_made_are_missed() {
+    let lose = |seed| World::lose_one_after_the_other(seed, Some(Sabotage::SendNoCopies));
+    println!("{}", (1..10).find_map(|seed| lose(seed).err()).expect("it is found out"));
+}
+
+#[test]
+fn nobody_waits_for_a_stopped_replica() {
+    let count = if cfg!(debug_assertions) { 10 } else { 300 };
+    for seed in 1..1 + count {
+        World::read_past_a_stopped_node(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
 }
 
 #[test]

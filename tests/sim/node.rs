@@ -11,11 +11,11 @@ use ringlane_cluster::governor::{self, Governor, GovernorSettings};
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer, PeerBuffer, PeerFacts};
-use ringlane_cluster::message::{Message, Messages, ReadOutcome};
+use ringlane_cluster::message::{Message, Messages, NodeMessage, OperationId, ReadOutcome};
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::view::View;
 use ringlane_types::hash::HashSecret;
-use ringlane_types::request::Response;
+use ringlane_types::request::{Consistency, Response};
 use ringlane_types::time::Instant;
 
 use crate::options::Sabotage;
@@ -50,9 +50,10 @@ impl Answer {
             Response::NotFound => Answer::NotFound,
             Response::Deleted => Answer::Deleted,
             Response::Number(number) => Answer::Number(number.value),
-            Response::QuorumNotReached { .. } | Response::Uncertain | Response::Busy => {
-                Answer::Unclear
-            }
+            Response::QuorumNotReached { .. }
+            | Response::Uncertain
+            | Response::Busy
+            | Response::Forbidden => Answer::Unclear,
             Response::OverAllowance { value_bytes, request } => {
                 Answer::Over(*value_bytes, request.to_vec())
             }
@@ -107,6 +108,8 @@ pub struct Node {
     sealers: HashMap<(u16, Peer, Boot), Sealer>,
     openers: HashMap<(Peer, Boot, u16), Opener>,
     pub sabotage: Option<Sabotage>,
+    /// Requests that were forwarded, for [`Sabotage::TrustHedges`].
+    forwarded: HashSet<(u16, OperationId)>,
 }
 
 /// What a node is made of.
@@ -133,6 +136,7 @@ pub struct TurnEffects<'h> {
     answers: &'h mut Vec<(ClientRef, Answer)>,
     settled: Option<u64>,
     sabotage: Option<Sabotage>,
+    forwarded: &'h mut HashSet<(u16, OperationId)>,
 }
 
 impl Effects for TurnEffects<'_> {
@@ -170,15 +174,27 @@ impl Effects for TurnEffects<'_> {
 impl TurnEffects<'_> {
     /// The frames, without what the sabotage holds back.
     fn sealed(self) -> Vec<(u16, Peer, Vec<u8>)> {
-        let sabotage = self.sabotage;
-        let keep = |body: Vec<u8>| {
+        let Self { sabotage, forwarded, core, .. } = self;
+        let mut keep = |body: Vec<u8>| {
             let mut kept = Vec::new();
             for message in Messages::new(&body).flatten() {
                 match (sabotage, Message::read(message)) {
                     (Some(Sabotage::SkipRepair), Ok(Message::Merge { .. })) => {}
+                    (Some(Sabotage::TrustHedges), Ok(Message::Forward(mut forward))) => {
+                        if !forwarded.insert((core, forward.operation)) {
+                            forward.consistency = Consistency::One;
+                        }
+                        Message::Forward(forward).write(&mut kept);
+                    }
                     (Some(Sabotage::DenyCopies), Ok(Message::ReadReply { operation, .. })) => {
                         let outcome = ReadOutcome::Nothing;
                         Message::ReadReply { operation, outcome }.write(&mut kept);
+                    }
+                    _ if sabotage == Some(Sabotage::SendNoCopies)
+                        && let Ok(NodeMessage::Pulled { epoch, cursor, next, .. }) =
+                            NodeMessage::read(message) =>
+                    {
+                        NodeMessage::Pulled { epoch, cursor, next, merges: &[] }.write(&mut kept);
                     }
                     _ => {
                         kept.extend_from_slice(&(message.len() as u32).to_le_bytes());
@@ -188,10 +204,10 @@ impl TurnEffects<'_> {
             }
             kept
         };
-        let keep = |body| if sabotage.is_some() { keep(body) } else { body };
+        let mut keep = |body| if sabotage.is_some() { keep(body) } else { body };
         self.frames
             .into_iter()
-            .map(|(peer, body)| (self.core, peer, keep(body)))
+            .map(|(peer, body)| (core, peer, keep(body)))
             .filter(|(_, _, body)| !body.is_empty())
             .collect()
     }
@@ -231,6 +247,7 @@ impl Node {
             sealers: HashMap::new(),
             openers: HashMap::new(),
             sabotage,
+            forwarded: HashSet::new(),
         }
     }
 
@@ -276,6 +293,7 @@ impl Node {
             answers: &mut wants.answers,
             settled: None,
             sabotage: self.sabotage,
+            forwarded: &mut self.forwarded,
         };
         let Core { coordinator, store } = &mut self.cores[core as usize];
         let mut turn = Turn { now: time, store, effects: &mut effects };
@@ -359,7 +377,7 @@ impl Node {
     pub fn open(&mut self, from: Peer, boot: Boot, core: u16, frame: &[u8]) -> Option<Vec<u8>> {
         use ringlane_cluster::frame::Opened;
         let opener = self.openers.entry((from, boot, core)).or_insert_with(|| Opener::new(None));
-        match opener.open(frame) {
+        match opener.open(frame, &mut Vec::new()) {
             Ok(Opened::Frame { body, .. }) => Some(body.to_vec()),
             _ => None,
         }

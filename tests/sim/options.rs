@@ -1,8 +1,11 @@
 //! What a run is like, and what it has exercised.
 
+use std::time::Duration;
+
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use ringlane_cluster::quorum::Replication;
+use ringlane_ring::RingHash;
 
 /// A rule broken on purpose, to see that it is found out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +18,10 @@ pub enum Sabotage {
     SkipRepair,
     /// A replica that is asked by another one has nothing.
     DenyCopies,
+    /// Whoever is asked to coordinate a read in place of another node answers without a quorum.
+    TrustHedges,
+    /// Copies that are to be made again are reported, and not sent.
+    SendNoCopies,
 }
 
 /// What a run is like.
@@ -23,6 +30,7 @@ pub struct Options {
     pub replication: Replication,
     pub nodes: usize,
     pub cores: u16,
+    pub ring_hash: RingHash,
     pub skew_max: i64,
     pub faults: bool,
     /// Whether the nodes keep their records in real shards.
@@ -37,6 +45,8 @@ pub struct Options {
     pub lies: bool,
     /// Databases that the clients use; another one is flushed again and again.
     pub databases: u8,
+    /// The copies of a node that has been dead for this long are made again.
+    pub replace_after: Option<Duration>,
     pub sabotage: Option<Sabotage>,
     pub trace: bool,
 }
@@ -50,6 +60,7 @@ impl Options {
             replication: Replication::new(n, w, r).expect("valid"),
             nodes: n as usize + random.random_range(0..3),
             cores: random.random_range(1..3),
+            ring_hash: if seed % 7 < 3 { RingHash::Slots } else { RingHash::Xxh3 },
             skew_max: random.random_range(0..3) * 1500,
             faults: random.random_range(0..20) != 0,
             shards: random.random_range(0..3) == 0,
@@ -58,9 +69,16 @@ impl Options {
             limited_reads: random.random_range(0..2) == 0,
             lies: seed.is_multiple_of(4),
             databases: if seed.is_multiple_of(3) { 3 } else { 1 },
+            replace_after: (seed % 5 < 2).then_some(Duration::from_secs(2)),
             sabotage: None,
             trace: false,
         }
+    }
+
+    /// The same for a cluster in which nothing fails but what the test has fail.
+    pub fn without_faults(seed: u64) -> Self {
+        let calm = Self::of_seed(seed);
+        Self { faults: false, congested_per_mille: 0, lies: false, databases: 1, ..calm }
     }
 }
 
@@ -70,6 +88,8 @@ pub struct Figures {
     pub acknowledged: u64,
     pub unclear: u64,
     pub crashes: u64,
+    /// Those while another node was dead, and replaced.
+    pub crashes_beyond: u64,
     pub partitions: u64,
     pub pauses: u64,
     pub resets: u64,
@@ -83,6 +103,7 @@ pub struct Figures {
     pub retries: u64,
     pub filled: u64,
     pub forwarded: u64,
+    pub hedged: u64,
     pub congested: u64,
     pub put_off: u64,
     pub versions_refused: u64,
@@ -95,6 +116,7 @@ impl Figures {
         self.acknowledged += other.acknowledged;
         self.unclear += other.unclear;
         self.crashes += other.crashes;
+        self.crashes_beyond += other.crashes_beyond;
         self.partitions += other.partitions;
         self.pauses += other.pauses;
         self.resets += other.resets;
@@ -108,6 +130,7 @@ impl Figures {
         self.retries += other.retries;
         self.filled += other.filled;
         self.forwarded += other.forwarded;
+        self.hedged += other.hedged;
         self.congested += other.congested;
         self.put_off += other.put_off;
         self.versions_refused += other.versions_refused;

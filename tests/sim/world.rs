@@ -14,7 +14,7 @@ use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer};
 use ringlane_cluster::membership::{MembershipSettings, Terms};
 use ringlane_cluster::message::{Message, Messages};
-use ringlane_ring::{RingHash, RingParameters};
+use ringlane_ring::RingParameters;
 use ringlane_types::codec;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::request::{Allowance, Consistency, Request};
@@ -171,7 +171,7 @@ impl World {
         let address = |number: u8| SocketAddr::new([10, 0, 0, number].into(), 7946);
         let replication = self.options.replication;
         let ring = RingParameters {
-            hash: RingHash::Xxh3,
+            hash: self.options.ring_hash,
             points_per_weight: 8,
             replicas: replication.replicas(),
         };
@@ -196,6 +196,7 @@ impl World {
                 join_names: Vec::new(),
                 ring,
                 replication,
+                replace_after: self.options.replace_after,
                 weight: 1,
                 core_count: self.options.cores as usize,
             },

@@ -5,21 +5,25 @@
 
 use std::io::Read;
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStderr, Command, Stdio};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 pub mod ports;
+pub mod resp;
 pub mod subject;
 pub mod users;
 
 /// How long a server may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A server that ends with the value.
+/// A server that ends with the value. What it said is shown if its test fails.
 pub struct Server {
     /// Where it listens.
     pub address: String,
     child: Child,
+    /// Reads what it says, so that it never waits for a reader.
+    said: Option<JoinHandle<String>>,
 }
 
 impl Server {
@@ -40,7 +44,7 @@ impl Server {
             .stderr(Stdio::piped())
             .spawn()
             .map_err(|error| error.to_string())?;
-        let mut server = Self { address: format!("127.0.0.1:{port}"), child };
+        let mut server = Self { address: format!("127.0.0.1:{port}"), child, said: None };
         let started = Instant::now();
         while TcpStream::connect(&server.address).is_err() {
             if let Ok(Some(status)) = server.child.try_wait() {
@@ -55,9 +59,8 @@ impl Server {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        // Nobody reads what it says from now on, so it must not have to wait for a reader.
-        let mut said = server.child.stderr.take().expect("it is piped");
-        std::thread::spawn(move || std::io::copy(&mut said, &mut std::io::sink()));
+        let said = server.child.stderr.take().expect("it is piped");
+        server.said = Some(std::thread::spawn(|| beginning(said)));
         Ok(server)
     }
 }
@@ -71,7 +74,26 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        let ended = self.child.try_wait();
         let _ = self.child.kill();
         let _ = self.child.wait();
+        if std::thread::panicking()
+            && let Some(said) = self.said.take()
+        {
+            let state = match ended {
+                Ok(Some(status)) => format!("had ended with {status}"),
+                _ => "was running".to_string(),
+            };
+            eprintln!("the server at {} {state}; it said:", self.address);
+            eprintln!("{}", said.join().unwrap_or_default());
+        }
     }
+}
+
+/// The first 64 KiB of what a server says; the rest is read and forgotten.
+fn beginning(mut said: ChildStderr) -> String {
+    let mut kept = Vec::new();
+    let _ = said.by_ref().take(64 << 10).read_to_end(&mut kept);
+    let _ = std::io::copy(&mut said, &mut std::io::sink());
+    String::from_utf8_lossy(&kept).into_owned()
 }

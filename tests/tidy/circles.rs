@@ -10,8 +10,6 @@ use super::{Source, without_comment};
 
 /// The trees of the product.
 const TREES: [&str; 4] = ["src/", "crates/", "client/", "loadgen/"];
-/// Its modules share the state of a core, and still import each other for it.
-const NOT_YET: &str = "src/server";
 
 /// The names of the modules around a module, from the crate's root, and its own.
 type Module = Vec<String>;
@@ -33,10 +31,8 @@ pub(super) fn circles(sources: &[Source], breaches: &mut Vec<String>) {
     for (root, imports) in &crates {
         for ((parent, from), to) in tied(imports) {
             let room = [&[format!("{root}src")], &parent[..]].concat().join("/");
-            if !room.starts_with(NOT_YET) {
-                let what = "import each other, or by way of others";
-                breaches.push(format!("{room}:0: {from} and {to} {what}"));
-            }
+            let what = "import each other, or by way of others";
+            breaches.push(format!("{room}:0: {from} and {to} {what}"));
         }
     }
 }

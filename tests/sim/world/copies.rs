@@ -1,4 +1,5 @@
-//! Where one replica answers a read: as long as a key has a copy, every node finds it.
+//! Where one replica answers a read: as long as a key has a copy, every node finds it. And the copies
+//! of a dead node are made again before the next one dies.
 
 use std::time::Duration;
 
@@ -21,6 +22,11 @@ pub(super) const SEEKER: u32 = u32::MAX;
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 /// Copies of the last write are everywhere by then.
 const SPREAD_AFTER: Duration = Duration::from_secs(8);
+/// Nearly all reads are answered within this time although a node has stopped: a forwarded one and its
+/// quorum may both have to be hedged.
+const HEDGED_WITHIN: Duration = Duration::from_millis(25);
+/// The others, some of whose frames are slow.
+const LATE_FRAMES_WITHIN: Duration = Duration::from_millis(250);
 /// An error says that a node cannot tell yet; the client asks again this often.
 const TRIES: u32 = 100;
 
@@ -33,25 +39,10 @@ impl World {
         let options = Options {
             replication,
             nodes: quorums.0 as usize + 2,
-            faults: false,
-            congested_per_mille: 0,
-            lies: false,
-            databases: 1,
             sabotage,
-            ..Options::of_seed(seed)
+            ..Options::without_faults(seed)
         };
-        let mut world = World::new(seed, options);
-        world.workload.active = false;
-        (0..world.options.nodes).for_each(|at| world.start_node(at));
-        world.wait_for("the members", |world| world.is_healthy())?;
-        for number in 0..KEYS {
-            let at = world.random.random_range(0..world.nodes.len());
-            if world.seek(at, number, Kind::Set)? != Answer::Stored {
-                return Err(format!("key {number} is not stored"));
-            }
-        }
-        world.pass(SPREAD_AFTER)?;
-        world.all_are_found("with all nodes")?;
+        let mut world = Self::with_copies(seed, options)?;
 
         let lost = world.random.random_range(0..world.nodes.len());
         world.end(lost);
@@ -70,6 +61,96 @@ impl World {
         });
         world.all_are_found_until_healthy("while one leaves")?;
         Ok(world.found)
+    }
+
+    /// Keys are stored in a cluster that loses two nodes, one after the other, and has them back: no key
+    /// is lost, and in the end there are as many copies as at first.
+    pub fn lose_one_after_the_other(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let quorums = [(2, 1, 1), (2, 2, 2), (3, 2, 2)][seed as usize % 3];
+        let replication = Replication::new(quorums.0, quorums.1, quorums.2).expect("valid");
+        let options = Options {
+            replication,
+            // More than half of them stay.
+            nodes: quorums.0 as usize + 3,
+            replace_after: Some(Duration::from_secs(5)),
+            sabotage,
+            ..Options::without_faults(seed)
+        };
+        let mut world = Self::with_copies(seed, options)?;
+        let first = world.random.random_range(0..world.nodes.len());
+        let second = (first + world.random.random_range(1..world.nodes.len())) % world.nodes.len();
+        // No key is read in between: that would copy it.
+        for lost in [first, second] {
+            world.end(lost);
+            world.wait_for("copies in place of the lost ones", |world| world.has_all_copies())?;
+        }
+        world.all_are_found("without two")?;
+        world.start_node(first);
+        world.start_node(second);
+        world.all_are_found_until_healthy("while both return")?;
+        let copies = usize::from(replication.replicas()) * KEYS as usize;
+        let until = world.now.after(AGREED_WITHIN);
+        while world.record_count() != copies {
+            if world.now >= until {
+                return Err(format!("{} records instead of {copies}", world.record_count()));
+            }
+            world.pass(Duration::from_secs(1))?;
+        }
+        Ok(())
+    }
+
+    fn record_count(&mut self) -> usize {
+        let now = self.now;
+        let cores = self.nodes.iter_mut().flat_map(|node| &mut node.cores);
+        cores.map(|core| core.store.keys(now).len()).sum()
+    }
+
+    /// A node stops: reads through all others find every key as soon as a hedge is answered, until gossip
+    /// declares it dead, and after that.
+    pub fn read_past_a_stopped_node(seed: u64) -> Result<(), String> {
+        let quorums = [(3, 2, 2), (2, 1, 1)][seed as usize % 2];
+        let replication = Replication::new(quorums.0, quorums.1, quorums.2).expect("valid");
+        let options =
+            Options { replication, nodes: quorums.0 as usize + 1, ..Options::without_faults(seed) };
+        let mut world = Self::with_copies(seed, options)?;
+        let stopped = world.random.random_range(0..world.nodes.len());
+        let begin = world.now;
+        world.nodes[stopped].stopped_until = begin.after(Duration::from_secs(60));
+        let (mut reads, mut late) = (0, 0);
+        while world.now.since(begin) < Duration::from_secs(7) {
+            let at =
+                (stopped + world.random.random_range(1..world.nodes.len())) % world.nodes.len();
+            let (number, asked) = (world.random.random_range(0..KEYS), world.now);
+            let answer = world.seek(at, number, Kind::Get)?;
+            let waited = world.now.since(asked);
+            if !matches!(answer, Answer::Hit(..)) || waited > LATE_FRAMES_WITHIN {
+                return Err(format!("n{at} answers {answer:?} to {number} after {waited:?}"));
+            }
+            world.pass(Duration::from_millis(5))?;
+            reads += 1;
+            late += u32::from(waited > HEDGED_WITHIN);
+        }
+        match late * 20 < reads {
+            true => Ok(()),
+            false => Err(format!("{late} of {reads} reads took longer than {HEDGED_WITHIN:?}")),
+        }
+    }
+
+    /// A cluster in which every key is stored and has all of its copies.
+    fn with_copies(seed: u64, options: Options) -> Result<Self, String> {
+        let mut world = World::new(seed, options);
+        world.workload.active = false;
+        (0..world.options.nodes).for_each(|at| world.start_node(at));
+        world.wait_for("the members", |world| world.is_healthy())?;
+        for number in 0..KEYS {
+            let at = world.random.random_range(0..world.nodes.len());
+            if world.seek(at, number, Kind::Set)? != Answer::Stored {
+                return Err(format!("key {number} is not stored"));
+            }
+        }
+        world.pass(SPREAD_AFTER)?;
+        world.all_are_found("with all nodes")?;
+        Ok(world)
     }
 
     /// Time passes.

@@ -36,11 +36,14 @@ impl World {
                 self.trace(|| "the network is whole".into());
                 self.network.heal();
             }
-            6..8 if spare > 0 && self.is_healthy() => {
+            6..8 if spare > 0 && self.nodes[at].running && self.may_lose_one() => {
                 self.trace(|| format!("n{at} crashes"));
                 self.figures.crashes += 1;
+                self.figures.crashes_beyond += u64::from(!self.is_healthy());
                 self.end(at);
-                let after = Duration::from_millis(self.random.random_range(100..15_000));
+                // Long enough to be replaced, if nodes are.
+                let away_max = if self.options.replace_after.is_some() { 45_000 } else { 15_000 };
+                let after = Duration::from_millis(self.random.random_range(100..away_max));
                 self.schedule(at, after, Happening::Restart);
             }
             8 => {
@@ -84,6 +87,14 @@ impl World {
         if self.options.lies {
             self.lie(at, (at + 1) % count);
         }
+    }
+
+    /// Whether nothing is lost with one more node. Where another one has been replaced, most of those that
+    /// were there at first must stay: the others could found a new cluster if they were cut off.
+    fn may_lose_one(&self) -> bool {
+        let away = self.nodes.iter().filter(|node| !node.running && !node.leaving).count();
+        let few = 2 * (away + 1) <= self.options.nodes;
+        self.has_all_copies() && (away == 0 || few)
     }
 
     /// A client of node `at` flushes a database that no other uses: nobody else may notice.

@@ -10,18 +10,26 @@ use crate::node::Node;
 impl World {
     /// Whether all members are here, agree, and have what is theirs.
     pub(super) fn is_healthy(&self) -> bool {
-        let running: Vec<&Node> = self.nodes.iter().filter(|node| !node.leaving).collect();
-        running.iter().all(|node| {
-            node.running
-                && node.stopped_until <= self.now
+        self.nodes.iter().all(|node| node.running || node.leaving) && self.has_all_copies()
+    }
+
+    /// Whether all members that run agree, and have what is theirs; the others are replaced.
+    pub(super) fn has_all_copies(&self) -> bool {
+        let members: Vec<&Node> = self.nodes.iter().filter(|node| !node.leaving).collect();
+        members.iter().filter(|node| node.running).all(|node| {
+            node.stopped_until <= self.now
                 && node.governor.roster().is_some_and(|roster| {
-                    roster.members().len() == running.len()
-                        && running.iter().all(|other| roster.has(other.key(), other.boot))
+                    let is_placed = |node: &&Node| {
+                        let member = roster.member(node.key());
+                        member.is_some_and(|member| member.boot == node.boot && member.weight > 0)
+                    };
+                    roster.members().len() == members.len()
+                        && members.iter().all(|other| is_placed(other) == other.running)
                         && node
                             .governor
                             .members()
                             .iter()
-                            .filter(|member| member.weight.is_some())
+                            .filter(|member| member.weight.is_some_and(|weight| weight > 0))
                             .all(|m| m.settled >= roster.epoch && m.health == Health::Alive)
                 })
         })
@@ -97,6 +105,7 @@ impl World {
             self.figures.retries += counters.write_retries;
             self.figures.filled += counters.filled_records;
             self.figures.forwarded += counters.forwarded;
+            self.figures.hedged += counters.hedged;
             self.figures.congested += counters.congested;
             self.figures.versions_refused += counters.versions_refused;
             self.figures.hints += core.coordinator.hints().0.handed_over;

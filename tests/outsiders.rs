@@ -1,11 +1,11 @@
-//! What a stranger to the cluster can do to nodes that it reaches: nothing that lasts, and nothing
+//! What an outsider to the cluster can do to nodes that it reaches: nothing that lasts, and nothing
 //! that costs them much. Real nodes, attacked over real sockets.
 
-#[path = "strangers/forgers.rs"]
+#[path = "outsiders/forgers.rs"]
 mod forgers;
-#[path = "strangers/logs.rs"]
+#[path = "outsiders/logs.rs"]
 mod logs;
-#[path = "strangers/namesakes.rs"]
+#[path = "outsiders/namesakes.rs"]
 mod namesakes;
 
 mod live;

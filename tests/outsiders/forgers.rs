@@ -21,8 +21,8 @@ const REFUSED: u8 = 3;
 /// Bytes of a datagram before its body.
 const DATAGRAM_HEAD_BYTES: usize = 61;
 
-/// A stranger at its own address.
-struct Stranger {
+/// An outsider at its own address.
+struct Outsider {
     socket: UdpSocket,
     to: SocketAddr,
     /// Cluster and parameters, as any datagram shows them.
@@ -30,18 +30,18 @@ struct Stranger {
     sent: usize,
 }
 
-impl Stranger {
+impl Outsider {
     /// Learns the terms from being refused.
     fn of(node: &Node) -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
         socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
         let to = node.cluster_address();
-        let mut stranger = Self { socket, to, terms: [0; 16], sent: 0 };
-        stranger.send(KNOCK, "stranger", |out| out.resize(400, 0));
-        let refusal = stranger.receive().expect("a refusal");
+        let mut outsider = Self { socket, to, terms: [0; 16], sent: 0 };
+        outsider.send(KNOCK, "outsider", |out| out.resize(400, 0));
+        let refusal = outsider.receive().expect("a refusal");
         assert_eq!(refusal[4], REFUSED);
-        stranger.terms.copy_from_slice(&refusal[5..21]);
-        stranger
+        outsider.terms.copy_from_slice(&refusal[5..21]);
+        outsider
     }
 
     fn identity(&self, id: &str, boot: u64) -> Identity {
@@ -50,7 +50,7 @@ impl Stranger {
     }
 
     fn send(&mut self, kind: u8, as_whom: &str, body: impl Fn(&mut Vec<u8>)) {
-        let mut bytes = b"RLg3".to_vec();
+        let mut bytes = b"RLg4".to_vec();
         bytes.put_u8(kind);
         bytes.put(&self.terms);
         bytes.put_u64(NodeKey::of(as_whom).0);
@@ -76,8 +76,8 @@ impl Stranger {
 
     /// Who the node says that it is.
     fn knock(&mut self) -> Identity {
-        let me = self.identity("stranger", 1);
-        self.send(KNOCK, "stranger", |out| {
+        let me = self.identity("outsider", 1);
+        self.send(KNOCK, "outsider", |out| {
             out.put_u64(99);
             me.write(out);
             out.resize(400, 0);
@@ -95,18 +95,18 @@ fn answers_that_were_not_asked_for_end_nobody() {
     let Some(mut node) = alone("forged", &[]) else { return };
     let mut client = node.client();
     client.store("key", b"value");
-    let mut stranger = Stranger::of(&node);
-    let victim = stranger.knock();
+    let mut outsider = Outsider::of(&node);
+    let victim = outsider.knock();
     assert_eq!(&*victim.id, "forged");
-    let me = stranger.identity("stranger", 1);
+    let me = outsider.identity("outsider", 1);
     let later = Identity { boot: Boot(victim.boot.0 + 1), ..victim.clone() };
     for nonce in (0..200).chain([u64::MAX, 99]) {
-        stranger.send(WELCOME, "stranger", |out| {
+        outsider.send(WELCOME, "outsider", |out| {
             out.put_u64(nonce);
             me.write(out);
             later.write(out);
         });
-        stranger.send(REFUSED, "stranger", |out| {
+        outsider.send(REFUSED, "outsider", |out| {
             out.put_u64(nonce);
             // The place is taken, says whoever is at our address.
             out.put_u8(6);
@@ -120,18 +120,18 @@ fn answers_that_were_not_asked_for_end_nobody() {
 }
 
 #[test]
-fn a_stranger_is_told_little_and_nobody_is_called_because_of_him() {
+fn an_outsider_is_told_little_and_nobody_is_called_because_of_him() {
     let Some(node) = alone("quiet", &[]) else { return };
     let third = TcpListener::bind("127.0.0.1:0").expect("a free port");
     third.set_nonblocking(true).expect("a listener may be asked");
     let named = third.local_addr().expect("it is bound");
-    let mut stranger = Stranger::of(&node);
-    let listener = stranger.knock();
-    stranger.drain();
-    stranger.sent = 0;
+    let mut outsider = Outsider::of(&node);
+    let listener = outsider.knock();
+    outsider.drain();
+    outsider.sent = 0;
     for number in 0..300u16 {
-        let me = stranger.identity("stranger", 1);
-        stranger.send(0, "stranger", |out| {
+        let me = outsider.identity("outsider", 1);
+        outsider.send(0, "outsider", |out| {
             me.write(out);
             out.put_u16(number);
             listener.write(out);
@@ -143,15 +143,15 @@ fn a_stranger_is_told_little_and_nobody_is_called_because_of_him() {
             }
         });
     }
-    let answered = stranger.drain();
-    assert!(answered <= stranger.sent, "{answered} bytes for {}", stranger.sent);
+    let answered = outsider.drain();
+    assert!(answered <= outsider.sent, "{answered} bytes for {}", outsider.sent);
     std::thread::sleep(Duration::from_secs(2));
     assert!(third.accept().is_err(), "somebody was called");
     assert_eq!(node.client().ask("get a"), "END");
 }
 
 #[test]
-fn a_stranger_has_no_link_with_a_node_without_a_key() {
+fn an_outsider_has_no_link_with_a_node_without_a_key() {
     let Some(node) = alone("linked", &[]) else { return };
     let me = NodeKey::of("linked");
     let id = (0..).map(|n| format!("s{n}")).find(|id| NodeKey::of(id) < me).expect("a smaller key");
@@ -166,13 +166,13 @@ fn a_stranger_has_no_link_with_a_node_without_a_key() {
         key: None,
         listed: None,
     });
-    let knows_member = Stranger::of(&node).knock();
+    let knows_member = Outsider::of(&node).knock();
     for pass in [0, 1, knows_member.boot.0] {
         let mut stream = TcpStream::connect(node.cluster_address()).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
         let mut out = Vec::new();
         let peer = Peer { node: me, core: 0 };
-        let mut handshake = Handshake::dial(party.clone(), 0, peer, pass, [9; 16], &mut out);
+        let mut handshake = Handshake::dial(party.clone(), 0, peer, pass, [9; 32], &mut out);
         stream.write_all(&out).expect("it reads");
         let mut message = vec![0; HEAD_BYTES];
         stream.read_exact(&mut message).expect("an answer");

@@ -24,14 +24,14 @@ fn processor_time(node: &mut Node) -> Duration {
 
 #[test]
 fn datagrams_that_are_refused_leave_a_few_lines_each_minute() {
-    let key = scratch("strangers-logs.key", "a secret that the stranger lacks\n");
+    let key = scratch("outsiders-logs.key", "a secret that the outsider lacks\n");
     let key = key.to_str().expect("a path in UTF-8");
     for flags in [&["--cluster-key-file", key][..], &[]] {
         let Some(node) = alone("logs", flags) else { return };
         let before = node.said().len();
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
         let to = (node.address().ip(), CLUSTER_PORT);
-        for magic in [b"RLg1", b"RLg3"] {
+        for magic in [b"RLg1", b"RLg4"] {
             for kind in 0..6u8 {
                 let datagram = [&magic[..], &[kind], &[1; 120]].concat();
                 for _ in 0..5_000 {
@@ -85,7 +85,7 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
     }
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
     for _ in 0..1000 {
-        socket.send_to(&[b"RLg3", &[0u8; 200][..]].concat(), (ip, CLUSTER_PORT)).expect("sent");
+        socket.send_to(&[b"RLg4", &[0u8; 200][..]].concat(), (ip, CLUSTER_PORT)).expect("sent");
     }
     let mut client = Client::new(TcpStream::connect((ip, 11311)).expect("it takes clients"));
     assert_eq!(client.ask("get a"), "END");
@@ -99,7 +99,8 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
 
 /// Connections that the node of the next test may have, and what it demands besides.
 const CONNECTIONS_MAX: u64 = 40;
-const FILES_MAX: u64 = CONNECTIONS_MAX + 64 + 24 + 3 + 256;
+/// What `ringlane` asks for with so many connections, one core, links and an admin port.
+const FILES_MAX: u64 = CONNECTIONS_MAX + 64 + 96 + 24 + 2 + 256;
 
 #[test]
 fn accepting_pauses_while_no_descriptor_is_left_and_goes_on_when_one_is() {

@@ -1,0 +1,51 @@
+"""django-redis and Flask-Caching, with the settings of their manuals."""
+
+from harness import binary_from_arguments, core_counts, require, server
+
+django_conf, flask, flask_caching = require("django.conf", "flask", "flask_caching")
+
+
+def django_redis(cache):
+    cache.clear()
+    cache.set("a", {"list": [1, 2]}, 5)
+    assert cache.get("a") == {"list": [1, 2]} and 0 < cache.ttl("a") <= 5
+    assert cache.add("a", 1) is False and cache.get_or_set("b", lambda: 7) == 7 and cache.incr("b") == 8
+    cache.set_many({"c1": 1, "c2": 2})
+    assert cache.get_many(["c1", "c2", "c3"]) == {"c1": 1, "c2": 2}
+    assert sorted(cache.keys("c*")) == sorted(cache.iter_keys("c*")) == ["c1", "c2"]
+    assert cache.delete_pattern("c*") == 2 and cache.get("c1") is None
+    assert cache.persist("a") and cache.ttl("a") is None and cache.expire("a", timeout=3)
+
+
+def flask_cache(running):
+    application = flask.Flask("cached")
+    settings = {"CACHE_TYPE": "RedisCache", "CACHE_REDIS_HOST": "127.0.0.1", "CACHE_REDIS_PORT": running.port}
+    cache = flask_caching.Cache(application, config={**settings, "CACHE_KEY_PREFIX": "flask:"})
+    calls = []
+
+    @cache.memoize(50)
+    def double(number):
+        calls.append(number)
+        return 2 * number
+
+    with application.app_context():
+        assert [double(2), double(2), double(3)] == [4, 4, 6] and calls == [2, 3]
+        cache.delete_memoized(double)
+        assert double(2) == 4 and calls == [2, 3, 2]
+        cache.set_many({"a": 1, "b": 2})
+        assert cache.get_many("a", "none") == [1, None] and cache.delete("a") and cache.get("a") is None
+        assert cache.clear() and cache.get("b") is None
+
+
+def main():
+    binary = binary_from_arguments()
+    django_conf.settings.configure()
+    (django_redis_cache,) = require("django_redis.cache")
+    for cores in core_counts():
+        with server(binary, 64, cores) as running:
+            django_redis(django_redis_cache.RedisCache(f"redis://{running.address}/1", {}))
+            flask_cache(running)
+        print(f"django-redis and Flask-Caching: right answers from {cores} cores", flush=True)
+
+
+main()

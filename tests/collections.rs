@@ -1,0 +1,161 @@
+//! Random commands on lists, sets, hashes and sorted sets are answered as by Redis, where that is installed.
+
+mod support;
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use support::Server;
+use support::ports::free_port;
+use support::resp::command;
+
+/// Commands that are sent at once.
+const BATCH: usize = 50;
+const BATCHES: usize = 400;
+
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % bound
+    }
+
+    /// What stands for a word of [`FORMS`].
+    fn word(&mut self, word: &str) -> String {
+        match word {
+            // Few, so that they have many types and sizes.
+            "KEY" => format!("key:{}", self.below(8)),
+            "VALUE" => match self.below(20) {
+                0 => "long ".repeat(self.below(900) as usize),
+                1..=9 => self.below(40).to_string(),
+                _ => format!("member:{}", self.below(2000)),
+            },
+            "INDEX" => (self.below(90) as i64 - 30).to_string(),
+            "NUMBER" => self.below(6).to_string(),
+            // Halves are written alike by all versions.
+            "SCORE" => match self.below(20) {
+                0 => "inf".into(),
+                1 => "-inf".into(),
+                _ => (self.below(80) as f64 / 2.0 - 10.0).to_string(),
+            },
+            "BOUND" => format!("{}{}", ["", "("][self.below(2) as usize], self.word("SCORE")),
+            word => word.into(),
+        }
+    }
+}
+
+const FORMS: &[&str] = &[
+    "RPUSH KEY VALUE VALUE VALUE",
+    "LPUSH KEY VALUE VALUE",
+    "LPOP KEY",
+    "RPOP KEY NUMBER",
+    "LRANGE KEY INDEX INDEX",
+    "LINDEX KEY INDEX",
+    "LSET KEY INDEX VALUE",
+    "LINSERT KEY BEFORE VALUE VALUE",
+    "LREM KEY -1 VALUE",
+    "LPOS KEY VALUE RANK -1 COUNT NUMBER",
+    "HSET KEY VALUE VALUE VALUE VALUE",
+    "HMGET KEY VALUE VALUE VALUE",
+    "HDEL KEY VALUE VALUE",
+    "HINCRBY KEY VALUE INDEX",
+    "HGETALL KEY",
+    "HSTRLEN KEY VALUE",
+    "SADD KEY VALUE VALUE VALUE",
+    "SREM KEY VALUE VALUE",
+    "SMEMBERS KEY",
+    "SMISMEMBER KEY VALUE VALUE",
+    "ZADD KEY SCORE VALUE SCORE VALUE SCORE VALUE",
+    "ZADD KEY GT CH SCORE VALUE",
+    "ZADD KEY XX INCR SCORE VALUE",
+    "ZREM KEY VALUE VALUE",
+    "ZSCORE KEY VALUE",
+    "ZRANK KEY VALUE",
+    "ZRANGE KEY INDEX INDEX WITHSCORES",
+    "ZRANGE KEY INDEX INDEX REV",
+    "ZRANGEBYSCORE KEY BOUND BOUND LIMIT NUMBER INDEX",
+    "ZREVRANGEBYSCORE KEY BOUND BOUND WITHSCORES",
+    "ZCOUNT KEY BOUND BOUND",
+    "ZPOPMIN KEY",
+    "ZPOPMAX KEY NUMBER",
+    "TYPE KEY",
+    "EXISTS KEY",
+];
+
+/// Rarer ones, since they leave little.
+const ENDS: &[&str] = &[
+    "DEL KEY",
+    "RENAME KEY KEY",
+    "COPY KEY KEY REPLACE",
+    "LTRIM KEY NUMBER -3",
+    "ZREMRANGEBYRANK KEY INDEX INDEX",
+    "ZREMRANGEBYSCORE KEY BOUND BOUND",
+];
+
+fn connect(server: &Server) -> BufReader<TcpStream> {
+    let socket = TcpStream::connect(&server.address).expect("it listens");
+    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("above zero");
+    BufReader::new(socket)
+}
+
+/// The next answer, item by item.
+fn answer(client: &mut BufReader<TcpStream>, items: &mut Vec<String>) {
+    let mut line = String::new();
+    client.read_line(&mut line).expect("an answer");
+    let count = line.get(1..).and_then(|rest| rest.trim_end().parse::<i64>().ok());
+    match (line.as_bytes().first(), count) {
+        (Some(b'$'), Some(count @ 0..)) => {
+            let mut bytes = vec![0; count as usize + 2];
+            client.read_exact(&mut bytes).expect("as many as announced");
+            items.push(String::from_utf8_lossy(&bytes).into_owned());
+        }
+        (Some(b'*'), Some(count @ 0..)) => {
+            items.push(line);
+            (0..count).for_each(|_| answer(client, items));
+        }
+        // Nothing, as one of several kinds of it.
+        (Some(b'$' | b'*'), _) => items.push("nothing".into()),
+        _ => items.push(line),
+    }
+}
+
+#[test]
+fn random_commands_are_answered_as_by_redis() {
+    let port = free_port();
+    let arguments = ["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""];
+    let redis = match Server::start("redis-server", &arguments, port) {
+        Ok(server) => server,
+        Err(reason) => return eprintln!("skipped: no redis-server: {reason}"),
+    };
+    let Some(ours) = Server::under_test(&["--cores", "2"], free_port()) else { return };
+    let mut clients = [connect(&ours), connect(&redis)];
+    let mut random = Random(20_261_223);
+    for _ in 0..BATCHES {
+        let lines: Vec<Vec<String>> = (0..BATCH)
+            .map(|_| {
+                let forms = if random.below(60) == 0 { ENDS } else { FORMS };
+                let form = forms[random.below(forms.len() as u64) as usize];
+                form.split(' ').map(|word| random.word(word)).collect()
+            })
+            .collect();
+        let bytes: Vec<u8> = lines.iter().flat_map(|line| command(line)).collect();
+        for client in &mut clients {
+            client.get_mut().write_all(&bytes).expect("it reads");
+        }
+        for line in &lines {
+            let [ours, theirs] = clients.each_mut().map(|client| {
+                let mut items = Vec::new();
+                answer(client, &mut items);
+                // Their order is nobody's business.
+                if ["SMEMBERS", "HGETALL"].contains(&line[0].as_str()) {
+                    items.sort_unstable();
+                }
+                items
+            });
+            assert_eq!(ours, theirs, "{line:?}");
+        }
+    }
+}

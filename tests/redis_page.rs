@@ -1,0 +1,211 @@
+//! The tables of `docs/redis.md`: each command with what differs from Redis, and the commands that are missing.
+//! `RINGLANE_RENEW=1` writes them anew.
+
+mod support;
+
+use std::fmt::Write as _;
+use std::io::{BufRead, BufReader, Write as _};
+use std::net::TcpStream;
+
+use ringlane_protocol::resp::RespCommand;
+use support::Server;
+use support::ports::free_port;
+use support::resp::command;
+
+const PAGE: &str = "docs/redis.md";
+/// What follows is written by this test.
+const TABLES: &str = "\n## Every command\n";
+
+/// Why a command answers or does something else than in Redis 7; empty if it does not.
+#[expect(clippy::too_many_lines, reason = "one arm per difference")]
+fn difference(command: RespCommand) -> &'static str {
+    use RespCommand::*;
+    match command {
+        Set => "`IFEQ` is that of Valkey 8.1 and Redis 8.4.",
+        Digest => "Of Redis 8.4.",
+        DelIfEq => "Of Valkey 9.",
+        IncrEx => "Of Redis 8.8.",
+        Incr | Decr | IncrBy | DecrBy => {
+            "Blanks behind a number are ignored: memcached's `decr` leaves them there."
+        }
+        IncrByFloat => "Adds exactly; refuses hexadecimal numbers, and those beyond 1.8e308.",
+        MSet => "Others may see some of the values before the rest.",
+        MSetNx => "Not within `MULTI`; in a cluster as `EXEC`.",
+        Lcs => {
+            "Values of about 2,000 bytes at most: longer ones would hold up a core. Not within `MULTI`, and not in a cluster."
+        }
+        BitField | BitFieldRo => "At most 2,048 operations at once.",
+        Rename | RenameNx | Move => {
+            "The value is stored anew before the old one is removed, which needs memory for both. Not \
+             within `MULTI`, and not in a cluster."
+        }
+        Copy | BitOp => "Not within `MULTI`, and not in a cluster.",
+        Dump => {
+            "A form of our own, which keeps memcached's client flags. Values of 4 MiB at most: their hash \
+             is computed at once."
+        }
+        Restore => {
+            "Takes what this server has dumped. `IDLETIME` and `FREQ` have no effect; a faulty payload is \
+             refused even if the key is taken."
+        }
+        Expire | PExpire | ExpireAt | PExpireAt => {
+            "At a whole second if that is more than 20 days ahead, and after 68 years at most."
+        }
+        ObjectFreq => "Always refused: how often a value was used is not counted for clients.",
+        MemoryUsage => "What the item takes here; there is nothing to sample.",
+        DbSize => "In a cluster it counts what this node keeps, copies included.",
+        Keys => {
+            "Refused if the keys have more than 16 MiB. Patterns have at most 1,024 bytes. In a cluster: those \
+             that this node keeps, or answers for with `--redis-cluster`."
+        }
+        Scan => "Patterns have at most 1,024 bytes. In a cluster as `KEYS`.",
+        FlushDb | FlushAll => {
+            "Others may find some of the keys a moment longer; a transaction is entirely before it or \
+             after it."
+        }
+        SwapDb => "Not in a cluster.",
+        Publish | SPublish => "In a cluster it counts the subscribers of this node only.",
+        Subscribe | PSubscribe | SSubscribe => {
+            "Names have at most 512 bytes. Who is further behind than `--subscriber-queue` is closed."
+        }
+        BLPop | BRPop | BZPopMin | BZPopMax => {
+            "Not within `MULTI`, nor in a cluster. Waits end up to a quarter of a second late."
+        }
+        Exec => {
+            "In a cluster transactions need `--replicas 1` and keys of one `{tag}`: [see above](#transactions)."
+        }
+        Watch => "Compares what is there: a key that came and went again has not changed.",
+        Auth | Hello => "Not within `MULTI`. Users are those of `--auth-file`.",
+        ClientList | ClientKill => {
+            "About the clients of all protocols. Both take all filters; lines have the fields that mean \
+             something here."
+        }
+        ClientPause | ClientUnpause => {
+            "For ten seconds at most. Clients of all protocols wait, with `WRITE` those that read, too."
+        }
+        ClientSetName => "Names have at most 250 bytes.",
+        ClientSetInfo | ClientNoTouch => "Of Redis 7.2.",
+        ClientNoEvict => "There is nothing to evict clients for.",
+        ClientTracking => {
+            "Without `REDIRECT`: a client has to speak version 3. Not in a cluster yet. Keys have at most \
+             `--tracking-memory`; beyond, clients are told to forget some, as they are at once for keys of \
+             more than 512 bytes."
+        }
+        ReadOnly | ReadWrite => "Accepted on any node; Redis refuses them without a cluster.",
+        CommandInfo | CommandDocs => {
+            "Without tips, key specifications and descriptions of arguments."
+        }
+        Info => "The fields that mean something here, with Redis' names.",
+        Role => "No replicas are listed: in a cluster all nodes are alike.",
+        Wait => "Answers at once: a write is acknowledged when a quorum of nodes has it.",
+        Cluster => {
+            "At a `--redis-port` with `--redis-cluster`; elsewhere only `KEYSLOT` and `HELP` are answered. \
+             Nodes join and leave by themselves, so there is nothing to configure."
+        }
+        ClusterSlots | ClusterShards | ClusterNodes => {
+            "Every node is a master of its own slots, and no replicas are shown."
+        }
+        ClusterMyShardId => "Of Redis 7.2.",
+        ClusterCountKeysInSlot | ClusterGetKeysInSlot => {
+            "Looks at all keys of the node, in pieces; counts copies that it keeps for others, too."
+        }
+        ClusterCountFailureReports => "Nodes are not voted down.",
+        ClusterHelp => "Lists what there is.",
+        AclSetUser | AclDelUser => {
+            "For this node, until its file is read again; see [users](security.md#users)."
+        }
+        AclList => "Without hashes of passwords.",
+        AclLog => "`object` is always the command; clients are not described.",
+        SlowLogGet | SlowLogLen | SlowLogReset | LatencyLatest | ModuleList => "Always empty.",
+        ConfigGet => "The settings that mean something here.",
+        ConfigSet => "The others are fixed when the node starts. `maxclients` can be lowered.",
+        Time => "To the millisecond.",
+        _ => "",
+    }
+}
+
+/// Redis' commands that are missing, by the reason.
+const MISSING: &[(&str, &str)] = &[
+    (
+        "Not written yet",
+        "BLMOVE BLMPOP BRPOPLPUSH BZMPOP GEOADD GEODIST GEOHASH GEOPOS \
+         GEORADIUS GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO GEORADIUS_RO GEOSEARCH GEOSEARCHSTORE LMOVE \
+         LMPOP PFADD PFCOUNT PFDEBUG PFMERGE PFSELFTEST RPOPLPUSH SDIFF SDIFFSTORE SINTER SINTERCARD \
+         SINTERSTORE SMOVE SORT SORT_RO SUNION SUNIONSTORE XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO \
+         XLEN XPENDING XRANGE XREAD XREADGROUP XREVRANGE XSETID XTRIM ZDIFF ZDIFFSTORE ZINTER ZINTERCARD \
+         ZINTERSTORE ZMPOP ZRANGESTORE ZUNION ZUNIONSTORE",
+    ),
+    (
+        "Scripts and functions do not run",
+        "EVAL EVALSHA EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION SCRIPT",
+    ),
+    ("Nothing is written to disk", "BGREWRITEAOF BGSAVE LASTSAVE SAVE"),
+    (
+        "Nodes have a protocol of their own, and any node answers for any key",
+        "ASKING FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",
+    ),
+    ("Signals end a node", "SHUTDOWN"),
+    ("Requests are not copied to anybody, and there is nothing to debug", "DEBUG LOLWUT MONITOR"),
+];
+
+fn tables() -> String {
+    let mut page = TABLES.to_owned();
+    page += "\n| command | does | differs from Redis 7 |\n| --- | --- | --- |\n";
+    let above = RespCommand::ALL.iter().filter(|command| !command.is_subcommand());
+    for command in above.flat_map(|&above| std::iter::once(above).chain(above.subcommands())) {
+        let spec = &command.spec().command;
+        let usage = format!("{} {}", spec.name.replace('|', " "), spec.arguments);
+        let usage = usage.trim().replace('|', "\\|");
+        let _ = writeln!(page, "| `{usage}` | {} | {} |", spec.summary, difference(command));
+    }
+    page += "\n## What is missing\n\n| why | commands |\n| --- | --- |\n";
+    for (why, names) in MISSING {
+        let names: Vec<String> = names.split(' ').map(|name| format!("`{name}`")).collect();
+        let _ = writeln!(page, "| {why} | {} |", names.join(" "));
+    }
+    page
+}
+
+fn missing() -> impl Iterator<Item = &'static str> {
+    MISSING.iter().flat_map(|(_, names)| names.split(' '))
+}
+
+#[test]
+fn the_page_about_redis_is_what_the_table_says() {
+    let written = std::fs::read_to_string(PAGE).expect("the page");
+    let (prose, there) = written.split_once(TABLES).expect("the tables stand behind the text");
+    let tables = tables();
+    if std::env::var_os("RINGLANE_RENEW").is_some() {
+        std::fs::write(PAGE, format!("{prose}{tables}")).expect("the page can be written");
+    } else {
+        let there = format!("{TABLES}{there}");
+        let differs = tables.lines().zip(there.lines()).find(|(told, there)| told != there);
+        assert_eq!(differs, None, "renew {PAGE}: RINGLANE_RENEW=1 cargo test --test redis_page");
+        assert_eq!(tables.len(), there.len(), "renew {PAGE}");
+    }
+    for name in missing() {
+        assert_eq!(RespCommand::named(name.as_bytes()), None, "{name} is there");
+    }
+}
+
+#[test]
+fn no_command_of_redis_is_left_out() {
+    let port = free_port();
+    let number = port.to_string();
+    let flags = ["--port", &number, "--bind", "127.0.0.1", "--save", ""];
+    let server = match Server::start("redis-server", &flags, port) {
+        Ok(server) => server,
+        Err(reason) => return eprintln!("skipped: no redis-server: {reason}"),
+    };
+    let mut stream = TcpStream::connect(&server.address).expect("it listens");
+    stream.write_all(&command(&["COMMAND", "LIST"])).expect("it reads");
+    let mut lines = BufReader::new(stream).lines().map(|line| line.expect("an answer"));
+    let count: usize = lines.next().expect("a list")[1..].parse().expect("its length");
+    for name in lines.skip(1).step_by(2).take(count).filter(|name| !name.contains('|')) {
+        let is_missing = missing().any(|other| other.eq_ignore_ascii_case(&name));
+        assert!(
+            is_missing || RespCommand::named(name.as_bytes()).is_some(),
+            "{name} is not told of"
+        );
+    }
+}

@@ -1,0 +1,269 @@
+//! Clients that keep what they have read, as CLIENT TRACKING lets them, never keep what has changed.
+
+mod live;
+
+use std::collections::HashMap;
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use live::resp::command;
+use live::{Noise, Server, judges};
+
+/// Keys that are read and written.
+const KEYS: u64 = 300;
+/// Silence after which nothing more is on its way.
+const SILENCE: Duration = Duration::from_millis(500);
+
+/// An answer, or a push.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Value {
+    Null,
+    Text(Vec<u8>),
+    List(Vec<Value>),
+    Push(Vec<Value>),
+}
+
+/// A client with a cache of its own.
+struct CachingClient {
+    socket: TcpStream,
+    input: Vec<u8>,
+    /// Keys that it has asked for, in order.
+    asked: Vec<Vec<u8>>,
+    kept: HashMap<Vec<u8>, Value>,
+    told: u64,
+}
+
+fn value(input: &[u8], at: &mut usize) -> Option<Value> {
+    let end = *at + input[*at..].windows(2).position(|pair| pair == b"\r\n")?;
+    let (kind, line) = (input[*at], &input[*at + 1..end]);
+    let count = || std::str::from_utf8(line).expect("text").parse::<usize>().expect("a number");
+    *at = end + 2;
+    Some(match kind {
+        b'_' => Value::Null,
+        b'$' => {
+            let text = input.get(*at..*at + count())?.to_vec();
+            *at += count() + 2;
+            (*at <= input.len()).then_some(Value::Text(text))?
+        }
+        b'*' => Value::List((0..count()).map(|_| value(input, at)).collect::<Option<_>>()?),
+        b'>' => Value::Push((0..count()).map(|_| value(input, at)).collect::<Option<_>>()?),
+        b'+' | b':' => Value::Text(line.to_vec()),
+        _ => panic!("{:?}", String::from_utf8_lossy(&input[..input.len().min(200)])),
+    })
+}
+
+impl CachingClient {
+    fn new(server: &Server, tracking: &str) -> Self {
+        let mut socket = TcpStream::connect(server.address()).expect("it accepts");
+        socket.write_all(&command(&["HELLO", "3"])).expect("open");
+        std::thread::sleep(Duration::from_millis(20));
+        let mut greeting = [0; 4096];
+        assert!(socket.read(&mut greeting).expect("a greeting") > 0);
+        let words: Vec<&str> = tracking.split(' ').collect();
+        socket.write_all(&command(&words)).expect("open");
+        socket.read_exact(&mut greeting[..5]).expect("an answer");
+        assert_eq!(&greeting[..5], b"+OK\r\n");
+        Self { socket, input: Vec::new(), asked: Vec::new(), kept: HashMap::new(), told: 0 }
+    }
+
+    /// Asks for a few keys that it does not keep.
+    fn ask(&mut self, random: &mut Noise) {
+        let keys: Vec<Vec<u8>> = (0..1 + random.below(8))
+            .map(|_| format!("key:{}", random.below(KEYS)).into_bytes())
+            .filter(|key| !self.kept.contains_key(key))
+            .collect();
+        self.ask_for(keys);
+    }
+
+    fn ask_for(&mut self, keys: Vec<Vec<u8>>) {
+        let requests: Vec<u8> =
+            keys.iter().flat_map(|key| command(&[b"GET".as_slice(), key])).collect();
+        self.socket.write_all(&requests).expect("open");
+        self.asked.extend(keys);
+    }
+
+    /// Waits for all answers, and for what the server had to tell before.
+    fn catch_up(&mut self) {
+        // A core tells of changes at the end of a turn, behind the answers of that.
+        for _ in 0..3 {
+            while !self.asked.is_empty() {
+                assert!(self.listen(Duration::from_secs(5)), "it is answered");
+            }
+            self.ask_for(vec![b"nothing".to_vec()]);
+        }
+    }
+
+    /// Takes what has arrived. False if that is nothing for a while.
+    fn listen(&mut self, patience: Duration) -> bool {
+        self.socket.set_read_timeout(Some(patience)).expect("above zero");
+        let mut bytes = [0; 16 << 10];
+        match self.socket.read(&mut bytes) {
+            Ok(0) => panic!("closed"),
+            Ok(count) => self.input.extend_from_slice(&bytes[..count]),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+            Err(error) => panic!("{error}"),
+        }
+        let mut at = 0;
+        loop {
+            let mut end = at;
+            let Some(next) =
+                (at < self.input.len()).then(|| value(&self.input, &mut end)).flatten()
+            else {
+                break;
+            };
+            at = end;
+            match next {
+                Value::Push(parts) => self.forget(&parts),
+                answer => {
+                    let key = self.asked.remove(0);
+                    self.kept.insert(key, answer);
+                }
+            }
+        }
+        self.input.drain(..at);
+        true
+    }
+
+    fn forget(&mut self, parts: &[Value]) {
+        assert_eq!(parts[0], Value::Text(b"invalidate".to_vec()));
+        self.told += 1;
+        match &parts[1] {
+            Value::Null => self.kept.clear(),
+            Value::List(keys) => {
+                for key in keys {
+                    let Value::Text(key) = key else { panic!("{key:?}") };
+                    self.kept.remove(key);
+                }
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+/// Changes keys in all ways, by both protocols.
+fn write_for(server: &Server, seed: u64, span: Duration) {
+    let mut random = Noise::new(seed);
+    let (mut redis, mut memcached) = (server.connect(), server.connect());
+    let begun = Instant::now();
+    while begun.elapsed() < span {
+        let key = format!("key:{}", random.below(KEYS));
+        let text = format!("{}", random.below(1_000_000));
+        match random.below(200) {
+            0 => {
+                redis.send(&command(&["FLUSHALL"]));
+                redis.line();
+            }
+            1 => {
+                redis.send(&command(&["SWAPDB", "0", "1"]));
+                redis.line();
+            }
+            2..=20 => drop(memcached.ask(&format!("delete {key}"))),
+            21..=60 => {
+                redis.send(&command(&["SET", &key, &text, "PX", "50"]));
+                redis.line();
+            }
+            61..=70 => {
+                let other = format!("key:{}", random.below(KEYS));
+                let commands = [
+                    command(&["MULTI"]),
+                    command(&["SET", &key, &text]),
+                    command(&["SET", &other, &text]),
+                    command(&["EXEC"]),
+                ];
+                redis.send(&commands.concat());
+                (0..6).for_each(|_| drop(redis.line()));
+            }
+            _ => memcached.store(&key, text.as_bytes()),
+        }
+    }
+}
+
+/// Has clients keep values while others change them, and compares all when that has ended.
+fn check(flags: &[&str], tracking: &str) {
+    let server = Server::start(flags);
+    let span = Duration::from_secs(if judges() { 3 } else { 1 });
+    let mut told = 0;
+    std::thread::scope(|scope| {
+        for seed in 0..2 {
+            let server = &server;
+            scope.spawn(move || write_for(server, 100 + seed, span));
+        }
+        let clients: Vec<_> = (0..8)
+            .map(|seed| {
+                let server = &server;
+                scope.spawn(move || {
+                    let mut client = CachingClient::new(server, tracking);
+                    let (mut random, begun) = (Noise::new(seed + 1), Instant::now());
+                    while begun.elapsed() < span {
+                        client.ask(&mut random);
+                        client.listen(Duration::from_millis(1));
+                    }
+                    std::thread::sleep(SILENCE);
+                    while client.listen(SILENCE) {}
+                    assert!(client.asked.is_empty(), "everything is answered");
+                    client
+                })
+            })
+            .collect();
+        let clients: Vec<CachingClient> =
+            clients.into_iter().map(|client| client.join().expect("it has not failed")).collect();
+        let mut fresh = CachingClient::new(&server, "CLIENT TRACKING OFF");
+        let keys: Vec<Vec<u8>> = (0..KEYS).map(|n| format!("key:{n}").into_bytes()).collect();
+        for key in &keys {
+            fresh.socket.write_all(&command(&[b"GET".as_slice(), key])).expect("open");
+            fresh.asked.push(key.clone());
+            while !fresh.asked.is_empty() {
+                assert!(fresh.listen(Duration::from_secs(5)), "it is answered");
+            }
+        }
+        for client in clients {
+            told += client.told;
+            for (key, kept) in &client.kept {
+                let key_text = String::from_utf8_lossy(key);
+                assert_eq!(kept, &fresh.kept[key], "{key_text} of a client, and the server's");
+            }
+        }
+    });
+    assert!(told > 100, "clients are told of {told} changes only");
+}
+
+#[test]
+fn no_client_keeps_what_has_changed() {
+    check(&["-t", "2"], "CLIENT TRACKING ON");
+}
+
+#[test]
+fn no_client_keeps_what_was_flushed_though_cores_are_flushed_one_after_the_other() {
+    let server = Server::start(&["-t", "2"]);
+    let mut clients: Vec<CachingClient> =
+        (0..8).map(|_| CachingClient::new(&server, "CLIENT TRACKING ON")).collect();
+    let keys: Vec<Vec<u8>> = (0..40).map(|n| format!("key:{n}").into_bytes()).collect();
+    let mut other = server.connect();
+    for round in 0..100 {
+        for key in &keys {
+            other.store(str::from_utf8(key).expect("text"), b"old");
+        }
+        clients.iter_mut().for_each(|client| client.ask_for(keys.clone()));
+        other.send(b"flush_all\r\n");
+        for _ in 0..3 {
+            clients.iter_mut().for_each(|client| client.ask_for(keys.clone()));
+        }
+        assert_eq!(other.line(), "OK");
+        for client in &mut clients {
+            client.catch_up();
+            let stale = client.kept.values().filter(|kept| **kept != Value::Null).count();
+            assert_eq!(stale, 0, "old values in round {round}");
+        }
+    }
+}
+
+#[test]
+fn no_client_keeps_what_has_changed_if_the_table_is_too_small() {
+    check(&["-t", "2", "--tracking-memory", "64KiB"], "CLIENT TRACKING ON");
+}
+
+#[test]
+fn no_client_keeps_what_has_changed_under_its_prefix() {
+    check(&["-t", "2"], "CLIENT TRACKING ON BCAST PREFIX key:");
+}

@@ -1,0 +1,107 @@
+//! Commands on lists, sets, hashes and sorted sets at their largest.
+
+use ringlane_protocol::resp::RespCommand;
+use ringlane_protocol::resp::RespCommand::*;
+
+/// Requests of a flood.
+const FLOOD: usize = 2000;
+/// Times that a command with a very long answer or argument is sent.
+const FEW: usize = 5;
+
+/// How many times as long as other turns one with thousands of elements may be. These commands are bounded but
+/// not sliced, and miss the millisecond; `docs/redis.md` says so.
+pub(crate) const ALLOWED_TURNS: u32 = 5;
+
+/// Collections with 8,000 elements, and others with some more that are long.
+pub(crate) const PREPARED: [&str; 8] = [
+    "DEL list hash set ranking",
+    "RPUSH list {members}",
+    "HSET hash {numbered}",
+    "SADD set {members}",
+    "ZADD ranking {numbered}",
+    "RPUSH list {channel} {few}",
+    "HSET hash {channel} 1",
+    "ZADD ranking 7 {channel}",
+];
+
+/// What a command does most with, as in the table for all of them.
+#[expect(clippy::too_many_lines, reason = "a table")]
+pub(crate) fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
+    match command {
+        LPush => {
+            &[(FLOOD, "LPUSH list x"), (FEW, "LPUSH new {members}"), (FEW, "LPUSH new {value}")]
+        }
+        RPush => {
+            &[(FLOOD, "RPUSH list x"), (FEW, "RPUSH new {members}"), (FEW, "RPUSH new {keys}")]
+        }
+        LPushX => &[(FEW, "LPUSHX list {members}")],
+        RPushX => &[(FEW, "RPUSHX list {members}")],
+        LPop => &[(FLOOD, "LPOP list"), (1, "LPOP list 100000")],
+        RPop => &[(FLOOD, "RPOP list"), (1, "RPOP list 100000")],
+        LLen => &[(FLOOD, "LLEN list")],
+        LIndex => &[(FLOOD, "LINDEX list 4000")],
+        LRange => &[(FEW, "LRANGE list 0 -1"), (FLOOD, "LRANGE list 4000 4010")],
+        LSet => &[(FLOOD, "LSET list 4000 {channel}")],
+        LInsert => {
+            &[(FEW, "LINSERT list BEFORE none x"), (FEW, "LINSERT list AFTER member:7999 x")]
+        }
+        LRem => &[(FEW, "LREM list 0 member:7000"), (FEW, "LREM list -1 none")],
+        LTrim => &[(1, "LTRIM list 1 -2"), (1, "LTRIM list 1 0")],
+        LPos => &[(FEW, "LPOS list none COUNT 0"), (FEW, "LPOS list none RANK -1")],
+        HSet => {
+            &[(FLOOD, "HSET hash new x"), (FEW, "HSET new {numbered}"), (FEW, "HSET new a {value}")]
+        }
+        HSetNx => &[(FLOOD, "HSETNX hash member:7 x")],
+        HMSet => &[(FEW, "HMSET hash {numbered}")],
+        HGet => &[(FLOOD, "HGET hash 7777")],
+        HMGet => &[(FEW, "HMGET hash {members}")],
+        HGetAll => &[(FEW, "HGETALL hash")],
+        HKeys => &[(FEW, "HKEYS hash")],
+        HVals => &[(FEW, "HVALS hash")],
+        HLen => &[(FLOOD, "HLEN hash")],
+        HExists => &[(FLOOD, "HEXISTS hash 7777")],
+        HDel => &[(FEW, "HDEL hash {members}"), (FLOOD, "HDEL hash 7")],
+        HStrLen => &[(FLOOD, "HSTRLEN hash 7777")],
+        HIncrBy => &[(FLOOD, "HINCRBY hash number 7")],
+        HIncrByFloat => &[(FLOOD, "HINCRBYFLOAT hash decimal 0.1")],
+        HRandField => &[(1, "HRANDFIELD hash 8000 WITHVALUES"), (1, "HRANDFIELD hash -8000")],
+        HScan => &[(FEW, "HSCAN hash 0 COUNT 100000"), (FEW, "HSCAN hash 0 MATCH {pattern}")],
+        SAdd => &[(FLOOD, "SADD set new"), (FEW, "SADD new {members}")],
+        SRem => &[(FEW, "SREM set {members}")],
+        SIsMember => &[(FLOOD, "SISMEMBER set member:7777")],
+        SMIsMember => &[(FEW, "SMISMEMBER set {members}")],
+        SCard => &[(FLOOD, "SCARD set")],
+        SMembers => &[(FEW, "SMEMBERS set")],
+        SPop => &[(FLOOD, "SPOP set"), (1, "SPOP set 8000")],
+        SRandMember => &[(1, "SRANDMEMBER set 7000"), (1, "SRANDMEMBER set -8000")],
+        SScan => &[(FEW, "SSCAN set 0 COUNT 100000")],
+        ZAdd => &[(FLOOD, "ZADD ranking INCR 1 member:7"), (FEW, "ZADD new {numbered}")],
+        ZIncrBy => &[(FLOOD, "ZINCRBY ranking 1 member:7")],
+        ZRem => &[(FEW, "ZREM ranking {members}")],
+        ZCard => &[(FLOOD, "ZCARD ranking")],
+        ZScore => &[(FLOOD, "ZSCORE ranking member:7")],
+        ZMScore => &[(FEW, "ZMSCORE ranking {members}")],
+        ZRank => &[(FLOOD, "ZRANK ranking member:7000")],
+        ZRevRank => &[(FLOOD, "ZREVRANK ranking member:7000")],
+        ZCount => &[(FLOOD, "ZCOUNT ranking 10 7000")],
+        ZLexCount => &[(FLOOD, "ZLEXCOUNT ranking [a [z")],
+        ZRange => &[(FEW, "ZRANGE ranking 0 -1 WITHSCORES"), (FLOOD, "ZRANGE ranking 10 20")],
+        ZRangeByScore => &[(FEW, "ZRANGEBYSCORE ranking -inf +inf")],
+        ZRangeByLex => &[(FEW, "ZRANGEBYLEX ranking - +")],
+        ZRevRange => &[(FEW, "ZREVRANGE ranking 0 -1 WITHSCORES")],
+        ZRevRangeByScore => &[(FEW, "ZREVRANGEBYSCORE ranking +inf -inf")],
+        ZRevRangeByLex => &[(FEW, "ZREVRANGEBYLEX ranking + -")],
+        ZPopMin => &[(FLOOD, "ZPOPMIN ranking"), (1, "ZPOPMIN ranking 8000")],
+        ZPopMax => &[(FLOOD, "ZPOPMAX ranking"), (1, "ZPOPMAX ranking 8000")],
+        ZRemRangeByRank => &[(1, "ZREMRANGEBYRANK ranking 0 -1")],
+        ZRemRangeByScore => &[(1, "ZREMRANGEBYSCORE ranking -inf +inf")],
+        ZRemRangeByLex => &[(1, "ZREMRANGEBYLEX ranking - +")],
+        ZRandMember => &[(1, "ZRANDMEMBER ranking 7000"), (1, "ZRANDMEMBER ranking -8000")],
+        ZScan => &[(FEW, "ZSCAN ranking 0 COUNT 100000")],
+        BLPop => &[(FLOOD, "BLPOP list 0"), (FEW, "BLPOP {few} list 0")],
+        BRPop => &[(FLOOD, "BRPOP list 0")],
+        BZPopMin => &[(FLOOD, "BZPOPMIN ranking 0")],
+        BZPopMax => &[(FLOOD, "BZPOPMAX ranking 0")],
+        _ => unreachable!("{command:?} is not about collections"),
+    }
+}
