@@ -4,7 +4,9 @@
 use std::fs::File;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use ringlane::server::mesh::{self, Doorbell, Mesh, ReplyTo};
+use ringlane::server::core_message::ReplyTo;
+use ringlane::server::doorbell::Doorbell;
+use ringlane::server::mesh::{self, Mesh};
 use ringlane::server::net_ring::Token;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_types::request::{Consistency, Request, Response};

@@ -23,4 +23,4 @@ EXPOSE 11211
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/bin/ringlane"]
 # There is no password: publish the port only where the clients are.
-CMD ["serve", "--listen", "0.0.0.0"]
+CMD ["serve", "--listen", "0.0.0.0", "--allow-anonymous"]

@@ -20,6 +20,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -240,6 +241,29 @@ def kill(server):
         server.wait()
 
 
+def exercise_secrets(start, directory, server_path):
+    """A login with a hashed password over TLS, and certificates that are read again."""
+    if not shutil.which("openssl"):
+        print("SKIPPED: TLS, since there is no openssl to make a certificate")
+        return
+    certificate, key, users = (Path(directory, name) for name in ("cert.pem", "key.pem", "users.toml"))
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=cache -addext subjectAltName=DNS:cache"
+    subprocess.run([*request.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
+    hashed = subprocess.check_output([server_path, "hash-password"], input="secret", text=True).strip()
+    users.touch(mode=0o600)
+    users.write_text(f"users.alice = {{ passwords = ['{hashed}'], rules = '~* +@all' }}")
+    port = free_port()
+    server = start("-p", port, "-m", 64, "--tls", "--tls-cert", certificate, "--tls-key", key, "-Y", users)
+    client = Client(("127.0.0.1", port))
+    context = ssl.create_default_context(cafile=certificate)
+    client.stream = context.wrap_socket(client.socket, server_hostname="cache").makefile("rwb")
+    assert client.ask(b"set auth 0 0 12\r\nalice secret\r\n", b"\r\n") == b"STORED\r\n"
+    client.set_and_get(b"long", b"v" * 300_000)
+    assert client.ask(b"refresh_certs\r\n", b"\r\n") == b"OK\r\n"
+    terminate(server)
+    ended(server)
+
+
 def exercise(server_path, wrapper=(), watch=lambda pid: None):
     """Runs the server several times, as differently as its flags allow, and talks to it."""
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
@@ -307,6 +331,8 @@ def exercise(server_path, wrapper=(), watch=lambda pid: None):
                         pass
             time.sleep(0.2)
         ended(server)
+
+        exercise_secrets(start, directory, server_path)
 
         # Two nodes of a cluster, which answer for each other; one is killed, one leaves.
         key = Path(directory, "key")
