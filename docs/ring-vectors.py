@@ -5,6 +5,7 @@
 
 Slow and plain on purpose: it shares no idea with the server beyond the published rule.
 """
+import binascii
 import hashlib
 import xxhash
 
@@ -12,9 +13,16 @@ CIRCLE = 1 << 32
 
 
 def place(hash_name, data):
-    if hash_name == "md5":
-        return int.from_bytes(hashlib.md5(data).digest()[:4], "big")
-    return int.from_bytes(xxhash.xxh3_64_digest(data)[:4], "big")
+    """Where a node's point is."""
+    if hash_name == "xxh3":
+        return int.from_bytes(xxhash.xxh3_64_digest(data)[:4], "big")
+    return int.from_bytes(hashlib.md5(data).digest()[:4], "big")
+
+
+def key_place(hash_name, key):
+    if hash_name == "slots":
+        return binascii.crc_hqx(tag(key), 0) % 16384 << 18
+    return place(hash_name, tag(key))
 
 
 def tag(key):
@@ -67,9 +75,9 @@ print("""# Golden vectors of the ring's placement. Keys are in hexadecimal, node
 #   list NAME KEY NODE...                a key's preference list
 #   at NAME PLACE NODE...                the preference list at a place
 """)
-for hash_name in ("md5", "xxh3"):
+for hash_name in ("md5", "xxh3", "slots"):
     for key in KEYS:
-        print(f"place {hash_name} {key.hex()} {place(hash_name, tag(key)):08x}")
+        print(f"place {hash_name} {key.hex()} {key_place(hash_name, key):08x}")
     for node in ("node-1", "10.0.0.1:11211", "größe"):
         for i in (0, 1, 9, 10, 149, 150, 14999):
             print(f"point {hash_name} {node} {i} {place(hash_name, f'{node}:{i}'.encode()):08x}")
@@ -81,6 +89,7 @@ RINGS = {
     "weighted": ("md5", 150, 2, {"a": 1, "b": 2, "c": 4, "d": 1}),
     "ten": ("md5", 150, 3, {f"node-{n}": 1 for n in range(1, 11)}),
     "ten-xxh3": ("xxh3", 150, 8, {f"node-{n}": 1 for n in range(1, 11)}),
+    "ten-slots": ("slots", 150, 3, {f"node-{n}": 1 for n in range(1, 11)}),
     "sparse": ("md5", 1, 3, {f"n{n}": 1 for n in range(5)}),
     "tied": ("md5", 150, 2, {one: 1, other: 1}),
 }
@@ -92,13 +101,18 @@ for name, (hash_name, count, replicas, nodes) in RINGS.items():
     for point, _, node in points:
         lengths[node] += point - before
         before = point
+    if hash_name == "slots":
+        owners = [preference_list(points, slot << 18, 1)[0] for slot in range(16384)]
+        lengths = {node: owners.count(node) << 18 for node in nodes}
     for node, length in lengths.items():
         print(f"share {name} {node} {length}")
     for key in KEYS:
-        print(f"list {name} {key.hex()}", *preference_list(points, place(hash_name, tag(key)), replicas))
+        print(f"list {name} {key.hex()}", *preference_list(points, key_place(hash_name, key), replicas))
     places = {0, CIRCLE - 1, points[0][0], points[-1][0], (points[-1][0] + 1) % CIRCLE}
     places |= {(points[len(points) // 2][0] + step) % CIRCLE for step in (-1, 0, 1)}
     if name == "tied":
         places |= {tied - 1, tied, tied + 1}
+    if hash_name == "slots":
+        places = {at >> 18 << 18 for at in places}
     for at in sorted(places):
         print(f"at {name} {at:08x}", *preference_list(points, at, replicas))
