@@ -186,7 +186,8 @@ fn few_bytes_of_redis_commands_that_ask_for_much_are_many_short_turns() {
 
 #[test]
 fn what_many_are_being_sent_is_changed_in_short_turns() {
-    let server = measured(&["-m", "256"]);
+    // Each client pins a version of its own until it is read, and half of the memory may be pinned.
+    let server = measured(&["-m", "512"]);
     server.connect().store("long", &vec![b'v'; 900_000]);
     let requests =
         [&["GET", "long"][..], &["SETBIT", "long", "3", "1"], &["ECHO", "end"]].map(command);

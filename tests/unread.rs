@@ -186,6 +186,21 @@ fn clients_that_stall_are_closed_when_others_want_what_they_hold() {
 }
 
 #[test]
+fn clients_that_never_read_cannot_pin_all_that_may_be_pinned() {
+    const VALUES: usize = 20;
+    let server = Server::start(&["-t", "1", "-m", "32"]);
+    let mut bystander = server.connect();
+    (0..VALUES).for_each(|key| bystander.store(&format!("big{key}"), &value(key, VALUE_BYTES)));
+    let mut deaf: Vec<Client> = (0..VALUES).map(|_| narrow(&server)).collect();
+    for (key, client) in deaf.iter_mut().enumerate() {
+        client.send(format!("get big{key}\r\n").as_bytes());
+    }
+    server.wait_for("somebody to be closed", |server| sum(server, "stalled_kicks") > 0);
+    assert!(bystander.fetch("big0") == Some(value(0, VALUE_BYTES)));
+    assert!(sum(&server, "stalled_kicks") < VALUES as u64, "no more than necessary");
+}
+
+#[test]
 fn uploads_that_stand_still_give_way_to_those_that_move_and_to_answers() {
     const UPLOADS: usize = 120;
     let server = start(&["-m", "256", "--connection-memory", "16MiB"]);

@@ -244,6 +244,11 @@ impl Connection {
         answer_bytes + pipeline.bytes_held() + buffered_bytes
     }
 
+    /// Bytes of items that stay in the shard until the client has read them.
+    pub(super) fn bytes_pinned(&self) -> usize {
+        self.out.bytes_pinned() + self.transport.bytes_pinned()
+    }
+
     /// Records how many bytes are collected from all cores for an answer and still to be written.
     pub(super) fn set_collected(&mut self, bytes: usize) {
         self.collected = u8::try_from(bytes.div_ceil(COLLECTED_UNIT)).unwrap_or(u8::MAX);

@@ -107,6 +107,14 @@ impl Transport {
         }
     }
 
+    /// Bytes of the values that are sent from their items.
+    pub(super) fn bytes_pinned(&self) -> usize {
+        match self {
+            Self::Plain => 0,
+            Self::Layered(layered) => layered.answers.pinned.bytes(),
+        }
+    }
+
     /// The answers that have not wholly passed, of a connection that ends.
     pub(super) fn into_answers(self) -> Option<SendBuffer> {
         match self {

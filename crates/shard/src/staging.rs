@@ -130,6 +130,15 @@ impl Shard {
         self.pins.value_bytes == 0 || self.pins.value_bytes < self.held_bytes_max()
     }
 
+    /// Pinned bytes to release, while no more may be pinned, until half of their share is free.
+    pub fn pin_shortage(&self) -> usize {
+        if self.may_pin() {
+            0
+        } else {
+            (self.pins.value_bytes - self.held_bytes_max() / 2) as usize
+        }
+    }
+
     /// Keeps the memory of `item` until the matching [`Shard::unpin`], even if the item is deleted
     /// or replaced. Pins are counted.
     pub fn pin(&mut self, item: ItemRef) {

@@ -99,6 +99,11 @@ impl Outgoing {
         self.output.buffer.len() + self.sending_bytes as usize
     }
 
+    /// Bytes of its pinned values, including those being sent.
+    pub(crate) fn bytes_pinned(&self) -> usize {
+        self.output.pinned.bytes() + usize::from(self.sending_pinned) * PINNED_UNIT
+    }
+
     /// Takes everything.
     pub(crate) fn take(&mut self) -> net_ring::SendBuffer {
         mem::take(&mut self.output)

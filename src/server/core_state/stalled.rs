@@ -4,6 +4,8 @@
 //! for all, that is fine. When there is not, connections that hold some but make hardly any progress
 //! are closed, longest stalled first, until there is a little room again. Hardly any: in a second, less
 //! than would have them done within ten.
+//!
+//! The share of the shard that values may pin while they are sent is used up, and freed, in the same way.
 
 use std::collections::HashMap;
 use std::os::fd::AsFd;
@@ -73,22 +75,27 @@ impl CoreState {
             }
             return;
         }
-        let mut stalled = self.look_for_stalled();
+        let mut pin_shortage = if is_wanted { self.engine.shard.pin_shortage() } else { 0 };
+        let mut stalled = self.look_for_stalled(pin_shortage > 0);
         // All others wait for those that may exceed the share.
         let privileged = self.memory.privileged();
         stalled.sort_unstable_by_key(|&(since, index)| {
             (!privileged.contains(&Some(index)), since, index)
         });
         // Whoever waits does so for at least one of them.
-        let shortage = self.memory.shortage().max(usize::from(is_wanted));
-        let mut freed = 0;
-        for &(_, index) in stalled.iter().take(CLOSED_MAX) {
-            if freed >= shortage {
-                break;
-            }
+        let mut shortage = self.memory.shortage().max(usize::from(is_wanted && pin_shortage == 0));
+        let mut closed = 0;
+        for (_, index) in stalled {
             let connection = self.connection_at(index);
+            let freed = connection.charge.total().min(shortage);
+            let unpinned = connection.bytes_pinned().min(pin_shortage);
+            if freed + unpinned == 0 || closed == CLOSED_MAX {
+                continue;
+            }
             connection.abort();
-            freed += connection.charge.total();
+            shortage -= freed;
+            pin_shortage -= unpinned;
+            closed += 1;
             self.watches.seen.remove(&index);
             self.counters.stalled_kicks += 1;
             self.watches.unlogged += 1;
@@ -97,23 +104,25 @@ impl CoreState {
         let Watches { unlogged, logged, .. } = &mut self.watches;
         if *unlogged > 0 && self.now.since(*logged) >= LOGGED_EVERY {
             log::warn!(
-                "connection memory is used up: closed {unlogged} connections that held some and \
-                 moved nothing for a second (--connection-memory raises it)"
+                "connection memory is used up, or half of --memory waits to be read: closed {unlogged} \
+                 connections that held some and moved nothing for a second (--connection-memory raises it)"
             );
             (*unlogged, *logged) = (0, self.now);
         }
     }
 
     /// The stalled connections with the time since when, as far as one check reaches.
-    fn look_for_stalled(&mut self) -> Vec<(Instant, u32)> {
+    fn look_for_stalled(&mut self, counts_pins: bool) -> Vec<(Instant, u32)> {
         let Self { connections, watches, now, .. } = self;
         let mut stalled = Vec::new();
+        let held =
+            |it: &Connection| it.charge.total() + if counts_pins { it.bytes_pinned() } else { 0 };
         let slots = connections.slots();
         let (mut looks, mut next) = (0, watches.from.min(slots));
         for _ in 0..slots {
             let index = if next < slots { next } else { 0 };
             next = index + 1;
-            let connection = connections.get(index);
+            let connection = connections.get(index).filter(|it| held(it) > 0);
             let Some((connection, progress)) = connection.and_then(|it| Some((it, progress(it)?)))
             else {
                 watches.seen.remove(&index);
@@ -124,7 +133,7 @@ impl CoreState {
             let seen = watches.seen.entry(index).or_insert(fresh);
             let elapsed = now.since(seen.since);
             let moved = progress.moved.saturating_sub(seen.progress.moved);
-            let least = connection.charge.total() as u64 * elapsed.as_secs() / SECONDS_MAX;
+            let least = held(connection) as u64 * elapsed.as_secs() / SECONDS_MAX;
             if (seen.generation, seen.progress.sends) != (generation, progress.sends) {
                 *seen = fresh;
             } else if elapsed >= STALLED_AFTER {
@@ -144,21 +153,15 @@ impl CoreState {
     }
 }
 
-/// The client's progress, if the client has to act next and the connection holds memory meanwhile.
+/// The client's progress, if the client has to act next.
 fn progress(connection: &Connection) -> Option<Progress> {
     let is_incomplete = !connection.pending.is_empty()
         || connection.session.transaction_bytes() > 0
         || connection.transport.unread_bytes() > 0;
     let receives =
         connection.session.is_receiving_value() || (is_incomplete && !connection.is_stalled());
-    // Values sent from their items take none of it.
-    let holds = connection.charge.total() > 0;
     let waits_for_us = connection.lists.contains(List::AwaitingUploadRoom);
-    if waits_for_us
-        || connection.is_aborted()
-        || !holds
-        || !(connection.out.is_sending() || receives)
-    {
+    if waits_for_us || connection.is_aborted() || !(connection.out.is_sending() || receives) {
         return None;
     }
     let moved = process::bytes_moved(connection.socket().as_fd());
