@@ -216,13 +216,19 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.alive && peer.boot == boot)
     }
 
-    /// Since when gossip considers this boot of `node` dead; `None` while it is alive. An unknown
-    /// boot, or one followed by a later one, has always been dead.
-    pub(crate) fn dead_since(&self, node: NodeKey, boot: Boot) -> Option<Instant> {
-        match self.peers.get(&node).filter(|peer| peer.boot == boot) {
-            Some(peer) if peer.alive => None,
-            Some(peer) => Some(peer.since),
-            None => Some(Instant::default()),
+    /// Since when gossip considers this boot of `node` dead; `None` while it is alive. One that is
+    /// followed by a later boot has always been dead. One that was never heard of may just be cut
+    /// off: it counts from `listening_since`.
+    pub(crate) fn dead_since(
+        &self,
+        node: NodeKey,
+        boot: Boot,
+        listening_since: Instant,
+    ) -> Option<Instant> {
+        match self.peers.get(&node) {
+            Some(peer) if peer.boot == boot => (!peer.alive).then_some(peer.since),
+            Some(peer) if peer.boot > boot => Some(Instant::default()),
+            _ => Some(listening_since),
         }
     }
 
@@ -277,7 +283,7 @@ mod tests {
             Peers::new(BreakerSettings::default(), HashSecret::of_seed(1).table_hasher());
         assert!(!peers.admits(NODE, NOW), "unknown");
         peers.liveness(NODE, Boot(1), true, NOW);
-        assert!(peers.admits(NODE, NOW) && peers.dead_since(NODE, Boot(1)).is_none());
+        assert!(peers.admits(NODE, NOW) && peers.dead_since(NODE, Boot(1), NOW).is_none());
         peers.link(NODE, false, NOW);
         assert!(!peers.admits(NODE, NOW));
         peers.link(NODE, true, NOW);
@@ -288,8 +294,10 @@ mod tests {
         peers.liveness(NODE, Boot(1), false, later);
         peers.liveness(NODE, Boot(1), false, later.after(std::time::Duration::from_secs(1)));
         assert!(!peers.is_present(NODE));
-        assert_eq!(peers.dead_since(NODE, Boot(1)), Some(later));
-        assert_eq!(peers.dead_since(NODE, Boot(0)), Some(Instant::default()), "a former life");
+        assert_eq!(peers.dead_since(NODE, Boot(1), NOW), Some(later));
+        assert_eq!(peers.dead_since(NODE, Boot(0), NOW), Some(Instant::default()), "a former boot");
+        assert_eq!(peers.dead_since(NODE, Boot(2), NOW), Some(NOW), "not heard of yet");
+        assert_eq!(peers.dead_since(NodeKey::of("unheard"), Boot(1), NOW), Some(NOW));
     }
 
     #[test]

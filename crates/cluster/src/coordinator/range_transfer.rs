@@ -52,6 +52,8 @@ pub(super) struct RangeTransfers {
     settled: u64,
     /// Where the search for records that this node no longer owns continues.
     sweep: Option<u64>,
+    /// When the latest view took effect. It may name members that gossip has not shown yet.
+    view_since: Instant,
 }
 
 /// The progress of copying from one holder.
@@ -118,6 +120,7 @@ impl RangeTransfers {
             bucket: TokenBucket::default(),
             settled: 0,
             sweep: None,
+            view_since: Instant::default(),
         }
     }
 
@@ -142,6 +145,7 @@ impl RangeTransfers {
         turn: &mut Turn<'_, S, O>,
     ) {
         self.sweep = None;
+        self.view_since = turn.now;
         shared.timers.set(Timer::Sweep, None);
         self.fetched.clear();
         self.note_gone_sources(shared, turn.now);
@@ -214,7 +218,8 @@ impl RangeTransfers {
                     continue;
                 }
                 let restarted = present.is_some() && !same_boot;
-                let dead_since = shared.topology.peers.dead_since(member.key, member.boot);
+                let dead_since =
+                    shared.topology.peers.dead_since(member.key, member.boot, self.view_since);
                 let gone_at = dead_since.map(|since| since.after(patience));
                 if restarted || gone_at.is_some_and(|at| at <= now) {
                     Arc::make_mut(transfer).sources[at] = Source::Gone;
