@@ -102,7 +102,8 @@ impl Coordinator {
                 Origin::Client(_) => unreachable!("a client's request is not sent back"),
                 Origin::Node(peer, asked) => {
                     task.set_answered();
-                    self.reply_not_begun(peer, asked, turn);
+                    let outcome = ForwardOutcome::NotBegun;
+                    self.reply_forward(peer, asked, outcome, task.version, b"", turn);
                 }
                 Origin::Message(peer) => {
                     task.set_answered();
@@ -146,11 +147,7 @@ impl Coordinator {
         match task.asked.origin {
             Origin::Client(asker) => self.tell(asker, task.key.get(), response, turn),
             Origin::Node(peer, asked) => {
-                let version = match outcome {
-                    ForwardOutcome::NotBegun => Version::NONE,
-                    _ => task.version,
-                };
-                self.reply_forward(peer, asked, outcome, version, b"", turn);
+                self.reply_forward(peer, asked, outcome, task.version, b"", turn);
             }
             // This node begins anew, and its links with it.
             Origin::Message(_) if outcome == ForwardOutcome::Unknown => {}

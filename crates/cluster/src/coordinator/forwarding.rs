@@ -199,10 +199,18 @@ impl Coordinator {
             let Origin::Client(asker) = task.asked.origin else {
                 unreachable!("only requests of clients are forwarded");
             };
-            let _ = this.clock.observe(version, turn.now);
+            let is_observed = this.clock.observe(version, turn.now).is_ok();
             if task.asked.kind.may_change() {
                 // A read concurrent with the write may have left a copy of the former value.
                 this.hot_keys.forget(task.key.get());
+            }
+            if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() {
+                // A blind write that a new view interrupted has left a record there. The next
+                // attempt must be newer, or that record would outlive later writes.
+                if !is_observed {
+                    return Step::End(Ending::Uncertain);
+                }
+                task.version = task.version.max(version);
             }
             if outcome != ForwardOutcome::Answered {
                 return this.forward_refused(from, operation, outcome, turn);

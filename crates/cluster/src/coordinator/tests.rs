@@ -25,6 +25,7 @@ mod congested;
 mod hedging;
 mod put_off;
 mod searches;
+mod views;
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
@@ -263,7 +264,7 @@ fn waits_for_the_removed(replication: Replication) -> [bool; 2] {
 }
 
 #[test]
-fn who_may_hold_the_only_copy_is_waited_for_until_he_would_be_forgotten() {
+fn who_may_hold_the_only_copy_is_waited_for_until_it_would_be_forgotten() {
     let replication = |n, w, r| Replication::new(n, w, r).expect("valid");
     assert_eq!(waits_for_the_removed(replication(3, 1, 3)), [true, false]);
     assert_eq!(waits_for_the_removed(replication(3, 2, 2)), [false, false], "two others know");

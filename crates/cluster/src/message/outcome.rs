@@ -59,7 +59,8 @@ pub enum ForwardOutcome {
     },
     /// It may have been performed or not.
     Unknown,
-    /// Not started, ask again: another view, or too much to do.
+    /// Ask again: another view, or too much to do. A blind write may have been tried under the
+    /// version of the reply.
     NotBegun,
 }
 
