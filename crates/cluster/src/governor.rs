@@ -98,6 +98,8 @@ pub struct Governor {
     link_loss_probes: LinkLossProbes,
     rebalancing: Rebalancing,
     decided_at: Instant,
+    /// The last round in which no majority of the members was alive.
+    majority_since: Instant,
     flushed: Flushed,
     round_at: Instant,
     /// Until this node has a cluster; never for one that is to join another history.
@@ -132,6 +134,7 @@ impl Governor {
             known: BTreeMap::new(),
             link_loss_probes: LinkLossProbes::default(),
             decided_at: Instant::default(),
+            majority_since: Instant::default(),
             flushed: Flushed::NOTHING,
             round_at: Instant::default(),
             founding: None,
@@ -259,6 +262,8 @@ impl Governor {
         self.found_cluster(now, effects);
         self.update_gone(now);
         self.request_own_membership(now, effects);
+        self.note_majority(now);
+        self.consensus.withdraw_replacements();
         if self.is_in_roster() {
             let removals = self.gone.iter().map(|&(key, boot)| RosterChange::Remove { key, boot });
             let changes: Vec<_> = removals.chain(self.replacements(now)).collect();

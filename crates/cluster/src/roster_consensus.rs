@@ -153,6 +153,12 @@ impl RosterConsensus {
         }
     }
 
+    /// Drops the requests to replace members: they rest on who was alive, and on the ring, when they
+    /// were made.
+    pub(crate) fn withdraw_replacements(&mut self) {
+        self.requests.retain(|request| !matches!(request.change, RosterChange::Replace { .. }));
+    }
+
     /// When the next [`ConsensusEvent::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         let trying = self.proposal.as_ref().map(|proposal| proposal.until);
@@ -500,6 +506,7 @@ impl RosterConsensus {
         assert!(self.log.len() <= CHAIN_MAX);
         self.votes.clear();
         self.proposal = None;
+        self.withdraw_replacements();
         // A member that was just removed must not return because of an old request.
         let removed = |member: &RosterMember| {
             let before = self.log.iter().rev().nth(1);

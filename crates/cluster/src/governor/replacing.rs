@@ -4,12 +4,28 @@
 //! ([`RosterChange::Replace`]). When it returns it requests its weight, as any node requests its
 //! membership. Refused: to remove it. The rest could then take decisions without a node that is
 //! merely cut off, and so could that node without them.
+//!
+//! Only time in which a node reaches a majority counts. To one that is cut off all others look dead,
+//! and it would have them replaced at the moment when it returns.
 
 use super::Governor;
 use crate::roster::{RosterChange, RosterMember};
 use ringlane_types::time::Instant;
 
 impl Governor {
+    /// Notes whether this node reaches a majority of the members.
+    pub(super) fn note_majority(&mut self, now: Instant) {
+        let is_reached = |member: &&RosterMember| {
+            let known = self.known.get(&member.key);
+            member.key == self.identity().key
+                || known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
+        };
+        let members = self.roster().map_or(&[][..], |roster| roster.members());
+        if members.iter().filter(is_reached).count() <= members.len() / 2 {
+            self.majority_since = now;
+        }
+    }
+
     /// The members that have been dead for so long that their copies are to be made again, as long
     /// as there are enough others to hold them.
     pub(super) fn replacements(&self, now: Instant) -> Vec<RosterChange> {
@@ -30,7 +46,8 @@ impl Governor {
         }
         let is_due = |member: &&RosterMember| {
             let known = self.known.get(&member.key);
-            known.is_some_and(|known| now.since(known.since) >= replace_after)
+            let since = known.map(|known| known.since.max(self.majority_since));
+            since.is_some_and(|since| now.since(since) >= replace_after)
         };
         let replaced = placed().filter(is_dead).filter(is_due);
         replaced

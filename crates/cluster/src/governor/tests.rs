@@ -338,6 +338,23 @@ fn a_dead_node_is_replaced_until_it_returns_if_that_is_safe_and_others_can() {
 }
 
 #[test]
+fn a_minority_replaces_nobody_when_the_others_are_back() {
+    let mut world = World::new();
+    world.replication = Replication::new(2, 2, 2).expect("valid");
+    for number in 1..=5 {
+        world.start(&format!("n{number}"), number, &[1, 2, 3]);
+    }
+    world.run(15);
+    let epoch = |world: &World| world.nodes[0].view.as_ref().expect("it has a view").epoch();
+    let before = epoch(&world);
+    world.nodes[2..].iter_mut().for_each(|node| node.running = false);
+    world.run(18);
+    world.nodes[2..].iter_mut().for_each(|node| node.running = true);
+    world.run(10);
+    assert_eq!(epoch(&world), before);
+}
+
+#[test]
 fn a_restarted_node_is_a_member_under_its_new_boot() {
     let mut world = World::new();
     world.start("a", 1, &[]);
