@@ -49,16 +49,25 @@ impl Engine {
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        let (mut allowed, mut limited) = (Allowed::default(), Order::default());
+        let (mut allowed, mut loose) = (Allowed::default(), Order::default());
         if let Some(allowance) = request.operation.allowance() {
             let bytes_max = self.pipeline_bytes_max(outbox);
             allowed = pipeline.allowance(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
             if allowed.bytes < self.config.shard.item_bytes_max {
                 *allowance = Allowance(allowed.bytes);
-                limited = order;
+            }
+            if self.may_be_overtaken(allowed) {
+                loose = order;
             }
         }
-        pipeline.reserve_allowed(reply, allowed, limited)
+        pipeline.reserve_allowed(reply, allowed, loose)
+    }
+
+    /// Whether a read may take place after requests that are sent later: if it comes back for its
+    /// length, or if another node has it wait for room on a link.
+    #[inline]
+    fn may_be_overtaken(&self, allowed: Allowed) -> bool {
+        allowed.bytes < self.config.shard.item_bytes_max || self.cluster_part.is_some()
     }
 
     /// Performs a request that may have to wait for others of its connection, or passes it on. It `is_here`
@@ -184,7 +193,8 @@ impl Engine {
                 Some(Err(awaited)) => return awaited,
             };
             let limited = is_read && allowed.bytes < self.config.shard.item_bytes_max;
-            let (sequence, deferred) = pipeline.undefer(position, allowed, limited);
+            let is_loose = is_read && self.may_be_overtaken(allowed);
+            let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
             let allowance = if limited { Allowance(allowed.bytes) } else { Allowance::FULL };
             let (request, consistency) =

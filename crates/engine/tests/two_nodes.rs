@@ -37,11 +37,18 @@ const HELD_BYTES_MAX: usize = 2 * PIPELINE_BYTES + 64 * AROUND_BYTES;
 
 /// What a node has for the other one.
 #[derive(Default)]
-struct Wire(Vec<u8>);
+struct Wire {
+    body: Vec<u8>,
+    is_congested: bool,
+}
 
 impl PeerOutbox for Wire {
     fn buffer_for(&mut self, _to: Peer) -> Option<&mut Vec<u8>> {
-        Some(&mut self.0)
+        Some(&mut self.body)
+    }
+
+    fn takes_long_answer(&mut self, _to: Peer) -> bool {
+        !self.is_congested
     }
 }
 
@@ -73,7 +80,7 @@ struct Pair {
     held_max: usize,
 }
 
-fn engine(number: u64) -> Engine {
+fn engine(number: u64, pipeline_bytes_max: usize) -> Engine {
     Engine::new(EngineConfig {
         core: 0,
         core_count: 1,
@@ -82,12 +89,16 @@ fn engine(number: u64) -> Engine {
         shard: ShardConfig { memory_bytes: 8 << 20, ..ShardConfig::tiny() },
         default_ttl: None,
         pipeline_requests_max: 64,
-        pipeline_bytes_max: PIPELINE_BYTES,
+        pipeline_bytes_max,
     })
 }
 
 impl Pair {
     fn new(replication: Replication) -> Self {
+        Self::with_pipeline(replication, PIPELINE_BYTES)
+    }
+
+    fn with_pipeline(replication: Replication, pipeline_bytes: usize) -> Self {
         let identity = |number: u8| {
             let address = ([127, 0, 0, number], 7000).into();
             Identity::new(&format!("n{number}"), Boot(1), address, address)
@@ -103,7 +114,7 @@ impl Pair {
         let view = Arc::new(View::new(Arc::new(roster), ring).expect("a ring"));
         let peers = [0, 1].map(|number| Peer { node: identity(number).key, core: 0 });
         let nodes = [0, 1].map(|number: u8| {
-            let mut engine = engine(number.into());
+            let mut engine = engine(number.into(), pipeline_bytes);
             let secret = engine.config().hash_secret.clone();
             let settings = CoordinatorSettings::new(replication, secret);
             let coordinator = Coordinator::new(identity(number).key, Boot(1), settings);
@@ -167,7 +178,7 @@ impl Pair {
     }
 
     fn post(&mut self, from: usize) {
-        let body = std::mem::take(&mut self.nodes[from].wire.0);
+        let body = std::mem::take(&mut self.nodes[from].wire.body);
         if !body.is_empty() {
             self.frames.push_back((1 - from, body));
         }
@@ -314,6 +325,38 @@ fn an_answer_without_the_value_travels_without_it() {
         assert!(answer.starts_with(b"TOUCHED\r\nHD\r\nME "));
         assert!(sent < 1000, "{sent} bytes between nodes");
     }
+}
+
+#[test]
+fn no_write_overtakes_a_read_that_waits_for_room_on_a_link() {
+    // With room for the longest value, so that the read has no allowance to exceed.
+    let mut pair = Pair::with_pipeline(Replication::new(1, 1, 1).expect("valid"), 64 << 20);
+    let settle = |pair: &mut Pair| {
+        for _ in 0..8 {
+            pair.out.unread = 0;
+            pair.feed();
+            pair.deliver();
+        }
+    };
+    let mut waits = 0;
+    for key in 0..8 {
+        pair.pending = request((5, key, VALUE_BYTES_MAX)).into_bytes();
+        settle(&mut pair);
+        pair.out.bytes.clear();
+        pair.nodes[1].wire.is_congested = true;
+        pair.pending = format!("get key{key}\r\ndelete key{key}\r\n").into_bytes();
+        settle(&mut pair);
+        waits += u32::from(!pair.is_done());
+        let (Node { engine, wire }, asker) = (&mut pair.nodes[1], pair.peers[0]);
+        wire.is_congested = false;
+        engine.coordinate(NOW, wire, |coordinator, turn| {
+            coordinator.on_buffer_available(asker, turn)
+        });
+        pair.post(1);
+        settle(&mut pair);
+        assert!(pair.out.bytes.starts_with(b"VALUE ") && pair.out.bytes.ends_with(b"DELETED\r\n"));
+    }
+    assert!(waits > 0, "some of the keys are the other node's");
 }
 
 #[test]

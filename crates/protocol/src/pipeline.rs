@@ -394,11 +394,11 @@ impl Pipeline {
     }
 
     /// Notes that the deferred request at `position` is being made. It is waiting from then on, and
-    /// may come back undone if it is `limited`.
+    /// may come back undone or be overtaken if it is `loose`.
     ///
     /// # Panics
     /// When the one at `position` is not deferred.
-    pub fn undefer(&mut self, position: usize, allowed: Allowed, limited: bool) -> (u32, Deferred) {
+    pub fn undefer(&mut self, position: usize, allowed: Allowed, loose: bool) -> (u32, Deferred) {
         let slot = &mut self.slots[position];
         let State::Deferred(deferred) = &slot.state else { panic!("not a deferred request") };
         let waiting = State::Waiting { form: deferred.form, key_bytes: deferred.key_bytes };
@@ -410,7 +410,7 @@ impl Pipeline {
         self.sums.apart_bytes -= deferred.request.len();
         slot.allowed = allowed;
         self.sums.went(allowed);
-        if !limited {
+        if !loose {
             self.loose.remove(std::mem::take(&mut slot.order));
         }
         (self.first.wrapping_add(position as u32), *deferred)
