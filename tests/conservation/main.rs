@@ -9,10 +9,13 @@
 //! `RINGLANE_CONSERVATION_SECONDS` says how long in all, `RINGLANE_SEED` repeats a run as far as
 //! timing allows, `RINGLANE_BINARY` names another server.
 
+mod collector;
 #[path = "../live/mod.rs"]
 mod live;
 mod model;
 mod pipe;
+#[path = "../support/resp.rs"]
+mod resp;
 mod wire;
 mod worker;
 
@@ -20,6 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
+use collector::Collector;
 use live::{Client, Noise, Server};
 use wire::{PROTOCOLS, Protocol};
 use worker::{SIZES, Shared, Worker, long_value};
@@ -95,31 +99,7 @@ fn one_run(phase: &Phase, seed: u64, span: Duration) {
         resets: AtomicU64::new(0),
     };
     let begun = Instant::now();
-    let (counts, faults) = std::thread::scope(|scope| {
-        let work = |number| {
-            let shared = &shared;
-            move || {
-                let over = OverIfItPanics(shared);
-                let counts = Worker::new(number, seed, shared).run();
-                std::mem::forget(over);
-                counts
-            }
-        };
-        let clients: Vec<_> = (0..CLIENTS).map(|number| scope.spawn(work(number))).collect();
-        let led = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            Leader::new(&server, &shared, seed).lead(begun + span);
-        }));
-        shared.is_over.store(true, Ordering::Relaxed);
-        let mut counts = Vec::new();
-        let mut faults = u32::from(led.is_err());
-        for client in clients {
-            match client.join() {
-                Ok(count) => counts.push(count),
-                Err(_) => faults += 1,
-            }
-        }
-        (counts, faults)
-    });
+    let (counts, faults) = use_until(&server, &shared, seed, begun + span);
     let (answers, resets) =
         (shared.answers.load(Ordering::Relaxed), shared.resets.load(Ordering::Relaxed));
     let flushes = shared.flushes.load(Ordering::Relaxed);
@@ -144,6 +124,35 @@ fn one_run(phase: &Phase, seed: u64, span: Duration) {
         let range = certain..=possible;
         assert!(range.contains(&items), "{items} items instead of {certain} to {possible}");
     }
+}
+
+/// Runs clients and leader. Returns how many items each client certainly and possibly has left, and
+/// how many found a fault.
+fn use_until(server: &Server, shared: &Shared, seed: u64, end: Instant) -> (Vec<(u64, u64)>, u32) {
+    std::thread::scope(|scope| {
+        let work = |number| {
+            move || {
+                let over = OverIfItPanics(shared);
+                let counts = if number < CLIENTS {
+                    Worker::new(number, seed, shared).run()
+                } else {
+                    let items = Collector::new(server.connect(), seed, shared).run();
+                    (items, items)
+                };
+                std::mem::forget(over);
+                counts
+            }
+        };
+        let count = CLIENTS + u32::from(shared.changes);
+        let clients: Vec<_> = (0..count).map(|number| scope.spawn(work(number))).collect();
+        let led = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            Leader::new(server, shared, seed).lead(end);
+        }));
+        shared.is_over.store(true, Ordering::Relaxed);
+        let counts: Vec<_> = clients.into_iter().filter_map(|client| client.join().ok()).collect();
+        let faults = u32::from(led.is_err()) + count - counts.len() as u32;
+        (counts, faults)
+    })
 }
 
 /// Ends the phase for all when one client has found something.
