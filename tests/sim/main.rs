@@ -102,6 +102,15 @@ fn acknowledged_writes_survive_and_replicas_converge() {
 }
 
 #[test]
+fn no_two_steps_of_a_contended_counter_lead_to_the_same_number() {
+    let count =
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 20 } else { 300 });
+    let contended = |seed| Options { contention: true, ..Options::without_faults(seed) };
+    let totals = run_seeds(1, count, contended).0;
+    assert!(totals.acknowledged > count * 50 && totals.retries > 0, "{totals:?}");
+}
+
+#[test]
 fn one_seed() {
     let Some(seed) = setting("RINGLANE_SIM_SEED") else {
         println!("SKIPPED: no RINGLANE_SIM_SEED given");

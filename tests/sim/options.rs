@@ -47,6 +47,8 @@ pub struct Options {
     pub databases: u8,
     /// The copies of a node that has been dead for this long are made again.
     pub replace_after: Option<Duration>,
+    /// Whether all clients count on one key, over a network so slow that several nodes coordinate it.
+    pub contention: bool,
     pub sabotage: Option<Sabotage>,
     pub trace: bool,
 }
@@ -70,6 +72,7 @@ impl Options {
             lies: seed.is_multiple_of(4),
             databases: if seed.is_multiple_of(3) { 3 } else { 1 },
             replace_after: (seed % 5 < 2).then_some(Duration::from_secs(2)),
+            contention: false,
             sabotage: None,
             trace: false,
         }

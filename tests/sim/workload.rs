@@ -103,6 +103,8 @@ pub struct Workload {
     pub unclear: u64,
     /// Which kinds of operation this run uses, one bit each.
     kinds: u32,
+    /// Each request is of one of so many out of 100 choices.
+    picks: i32,
     pub active: bool,
 }
 
@@ -125,9 +127,15 @@ impl Workload {
             acknowledged: 0,
             unclear: 0,
             kinds: random.random_range(1..16) | 1,
+            picks: 100,
             active: true,
             random,
         }
+    }
+
+    /// Has all clients do nothing but count, on one key.
+    pub fn contend(&mut self) {
+        (self.keys, self.pause_max, self.kinds, self.picks) = (1, 5, 0b11, 20);
     }
 
     pub fn next_at(&self) -> Option<Instant> {
@@ -137,7 +145,7 @@ impl Workload {
 
     /// What client `number` asks for next.
     pub fn ask(&mut self, number: usize, now: Instant) -> Owned {
-        let pick = self.random.random_range(0..100);
+        let pick = self.random.random_range(0..self.picks);
         let key = self.random.random_range(0..self.keys);
         let uses = |bit: u32| self.kinds & (1 << bit) != 0;
         if let Some((key, base, token)) = self.clients[number].looked.take() {

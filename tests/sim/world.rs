@@ -73,12 +73,16 @@ impl World {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut stream = || Xoshiro256PlusPlus::seed_from_u64(random.random());
         let mut network = Network::new(stream());
-        let workload = Workload::new(stream(), START);
+        let mut workload = Workload::new(stream(), START);
         let mut random = stream();
         if options.faults {
             network.lost_per_mille = [0, 0, 5, 50][random.random_range(0..4)];
             network.duplicated_per_mille = [0, 10, 50][random.random_range(0..3)];
             network.delay_max = random.random_range(1..30);
+        }
+        if options.contention {
+            network.delay_max = 100;
+            workload.contend();
         }
         let world = Self {
             now: START,

@@ -34,6 +34,11 @@ pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct OperationId(pub u64);
 
+impl OperationId {
+    /// Its lowest bits, which name a slot of the table. The rest of the lower half counts rounds.
+    pub(crate) const SLOT_BITS: u32 = 20;
+}
+
 /// A request that another node is asked to coordinate.
 #[derive(Clone, Copy, Debug)]
 pub struct Forward<'b> {

@@ -84,6 +84,7 @@ impl Coordinator {
             needed: holders.needed as u8,
             holders: holders.nodes.iter().map(member).collect(),
         });
+        operation.task.begin_round();
         self.fetch(operation, turn)
     }
 
@@ -107,7 +108,7 @@ impl Coordinator {
             if state != State::Unasked || !self.topology.is_present(node, boot) {
                 continue;
             }
-            let message = Message::Fetch { operation: task.id, epoch, key: task.key.get() };
+            let message = Message::Fetch { operation: task.round_id(), epoch, key: task.key.get() };
             match self.send(task.id, node, task.key.get(), &message, turn) {
                 Sent::Yes => holder.state = State::Asked(turn.now),
                 Sent::Later => holder.state = State::Congested,

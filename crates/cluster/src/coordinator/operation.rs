@@ -90,6 +90,8 @@ struct Buffers {
 #[derive(Debug)]
 pub(super) struct Task {
     pub id: OperationId,
+    /// How often it has begun to ask replicas something else.
+    round: u32,
     pub asked: Asked,
     /// Whoever asked has been answered; the rest is for the replicas.
     pub answered: bool,
@@ -114,6 +116,7 @@ impl Task {
         assert!(prior.version() == Version::NONE && prior.value_bytes() == 0);
         Self {
             id,
+            round: 0,
             asked,
             answered: false,
             version: Version::NONE,
@@ -123,6 +126,17 @@ impl Task {
             response,
             prior,
         }
+    }
+
+    /// Replicas are about to be asked something else. A late reply to what they were asked before must not count:
+    /// it has promised, or applied, another version.
+    pub(super) fn begin_round(&mut self) {
+        self.round = self.round.wrapping_add(1);
+    }
+
+    /// Its id in questions to replicas, and in the replies that count.
+    pub(super) fn round_id(&self) -> OperationId {
+        OperationId(self.id.0 | u64::from(self.round << OperationId::SLOT_BITS))
     }
 
     /// It has ended and holds nothing but some capacity for the next one.

@@ -44,7 +44,7 @@ struct Slot {
 
 /// The slot of an operation.
 fn slot_of(id: OperationId) -> usize {
-    id.0 as u32 as usize
+    id.0 as usize % (1 << OperationId::SLOT_BITS)
 }
 
 /// How often the slot had been used when the operation began.
@@ -59,7 +59,7 @@ fn id_of(slot: usize, times: u32) -> OperationId {
 impl Operations {
     /// A table for up to `limit` operations.
     pub(super) fn new(limit: usize) -> Self {
-        assert!(u32::try_from(limit).is_ok(), "an id has 32 bits for the slot");
+        assert!(limit <= 1 << OperationId::SLOT_BITS, "an id has bits for each slot");
         Self { limit, ..Self::default() }
     }
 

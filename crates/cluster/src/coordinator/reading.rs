@@ -46,6 +46,7 @@ impl Coordinator {
         assert!(!operation.task.answered, "what nobody waits for is not read");
         assert!(self.topology.is_among(members), "a replica reads for itself");
         let task = &mut operation.task;
+        task.begin_round();
         let promise = match self.is_guarded(task.asked.kind) {
             true => self.promise_own(task, turn),
             false => Version::NONE,
@@ -123,7 +124,8 @@ impl Coordinator {
                     continue;
                 }
                 let Read { stamp, known, promise, .. } = *read;
-                let message = Message::Read { operation: task.id, stamp, known, promise, key };
+                let message =
+                    Message::Read { operation: task.round_id(), stamp, known, promise, key };
                 match self.send(task.id, node, key, &message, turn) {
                     Sent::Yes => {
                         replica.state = State::Asked(turn.now);
@@ -216,6 +218,7 @@ impl Coordinator {
         self.with(id, turn, |this, operation, turn| {
             let key = operation.task.key.get();
             match &mut operation.phase {
+                _ if id != operation.task.round_id() => Step::Wait,
                 Phase::Reading(read) if read.replicas.has_asked(from.node) => {
                     let state = this.take_over(key, read.known, outcome, turn);
                     read.replicas.on_reply(from.node, state);

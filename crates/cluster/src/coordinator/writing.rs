@@ -91,6 +91,7 @@ impl Coordinator {
         }
         assert!(version >= task.version, "a repeated write has a newer version");
         task.version = version;
+        task.begin_round();
         assert!(version != Version::NONE && base.is_some() == guarded);
         let here = State::Answered(Ack::Applied);
         let state = |node| if node == self.topology.me { here } else { State::Unasked };
@@ -217,7 +218,8 @@ impl Coordinator {
         if !own {
             self.attempts.expose(key);
         }
-        Message::Write { operation: task.id, stamp: write.stamp, guard, key, record }.write(out);
+        Message::Write { operation: task.round_id(), stamp: write.stamp, guard, key, record }
+            .write(out);
         Sent::Yes
     }
 
@@ -324,7 +326,7 @@ impl Coordinator {
             let Operation { task, phase: Phase::Writing(write) } = operation else {
                 return Step::Wait;
             };
-            if !write.replicas.has_asked(from.node) {
+            if id != task.round_id() || !write.replicas.has_asked(from.node) {
                 return Step::Wait;
             }
             let state = match outcome {
@@ -390,6 +392,7 @@ impl Coordinator {
             };
         }
         write.stamp = self.topology.stamp();
+        task.begin_round();
         write.sent_again = true;
         assert!(self.topology.is_among(&members), "this node still holds the key");
         let here = State::Answered(Ack::Applied);

@@ -61,6 +61,18 @@ fn a_step_that_meets_another_from_the_same_value_is_taken_back() {
 }
 
 #[test]
+fn a_late_reply_to_an_earlier_read_is_no_promise() {
+    let (mut bench, key) = counter();
+    let asked = bench.ask(1, 1, &key, Command::Arithmetic(Arithmetic::by(1, false)));
+    let Message::Read { operation: first, promise, .. } = asked.first() else { panic!("no read") };
+    let reply = |operation, outcome| Message::ReadReply { operation, outcome };
+    let asked = bench.hear(&reply(first, ReadOutcome::Promised(Version(promise.0 + 1))));
+    let Message::Read { operation: second, .. } = asked.first() else { panic!("not read again") };
+    assert!(bench.hear(&reply(first, ReadOutcome::Same)).messages.is_empty());
+    assert!(matches!(bench.hear(&reply(second, ReadOutcome::Same)).first(), Message::Write { .. }));
+}
+
+#[test]
 fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
     let (mut bench, key) = counter();
     let meta_get = Command::Get(Get { lease: true, ..Get::default() });
@@ -106,7 +118,7 @@ fn a_read_that_was_repeated_does_not_keep_a_step_from_being_taken_back() {
     let said = bench.with(|coordinator, turn| coordinator.tick(turn));
     assert!(matches!(said.first(), Message::Read { .. }), "asked again");
     let said = bench.hear(&Message::ReadReply { operation, outcome: ReadOutcome::Same });
-    let Message::Write { record, .. } = said.first() else { panic!("no write") };
+    let Message::Write { operation, record, .. } = said.first() else { panic!("no write") };
     let newer = Version(record.version.0 + 1);
     let said = refuse(&mut bench, operation, WriteOutcome::Conflict(newer));
     assert!(said.answers.is_empty(), "{:?}", said.answers());

@@ -236,7 +236,8 @@ fn a_replica_that_is_slow_is_waited_for_until_the_operation_timeout() {
     assert_eq!(bench.coordinator.breakers(bench.now)[0].1, BreakerState::Open, "it is silent");
     // It answers after all.
     let under_way: Vec<OperationId> = bench.coordinator.operations.ids(|_| true);
-    for operation in under_way {
+    for id in under_way {
+        let operation = bench.coordinator.operations.get(id).expect("it waits").task.round_id();
         let outcome = WriteOutcome::Applied;
         let said = bench.hear_from(node, &Message::WriteReply { operation, outcome });
         assert_eq!(said.answers(), ["Stored"]);
