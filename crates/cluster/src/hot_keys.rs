@@ -180,6 +180,20 @@ impl HotKeys {
         }
     }
 
+    /// A write to the key has been answered.
+    pub fn note_written(&mut self, key: Key<'_>, now: Instant) {
+        self.forget(key);
+        if let Some(index) = self.sketch.find(key) {
+            self.sketch.counter_mut(index).written = now;
+        }
+    }
+
+    /// Whether the answer to a read that was sent at `sent` may be older than such a write: short answers
+    /// overtake long ones.
+    pub fn may_be_outdated(&self, key: Key<'_>, sent: Instant) -> bool {
+        self.sketch.find(key).is_none_or(|index| self.sketch.counter(index).written >= sent)
+    }
+
     /// Everything was changed: invalidates all copies.
     pub fn forget_all(&mut self) {
         self.copies.clear();

@@ -139,9 +139,12 @@ impl Coordinator {
     }
 
     /// Keeps the answer to a plain read of a hot key.
-    fn keep_copy(&mut self, task: &Task, hot: bool, answer: &[u8], now: Instant) {
+    fn keep_copy(&mut self, task: &Task, read: &Forwarded, answer: &[u8], now: Instant) {
         assert!(task.answered, "the requester comes first");
-        if hot && self.may_be_copied(task) {
+        if read.hot
+            && self.may_be_copied(task)
+            && !self.hot_keys.may_be_outdated(task.key.get(), read.sent_at)
+        {
             self.hot_keys.keep(task.key.get(), answer, now);
         }
     }
@@ -202,7 +205,7 @@ impl Coordinator {
             let is_observed = this.clock.observe(version, turn.now).is_ok();
             if task.asked.kind.may_change() {
                 // A read concurrent with the write may have left a copy of the former value.
-                this.hot_keys.forget(task.key.get());
+                this.hot_keys.note_written(task.key.get(), turn.now);
             }
             if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() {
                 // A blind write that a new view interrupted has left a record there. The next
@@ -231,7 +234,7 @@ impl Coordinator {
                 Ok(_) => {
                     task.set_answered();
                     this.pass_on(asker, task.key.get(), bytes, turn);
-                    this.keep_copy(task, forwarded.hot, bytes, turn.now);
+                    this.keep_copy(task, forwarded, bytes, turn.now);
                     Step::End(Ending::Answered)
                 }
             }

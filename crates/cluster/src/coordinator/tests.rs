@@ -395,7 +395,12 @@ fn no_copy_of_a_hot_key_outlives_a_write_that_was_acknowledged_here() {
     answer(&mut bench, read, &Response::Miss);
     assert_eq!(bench.ask(1, 0, &key, get()).answers(), ["Miss"], "not acknowledged yet");
     answer(&mut bench, written, &Response::Stored { cas: 1, value_bytes: 1 });
-    forwarded(&bench.ask(1, 0, &key, get()));
+    bench.now = bench.now.after(Duration::from_millis(5));
+    let overtaken = forwarded(&bench.ask(1, 0, &key, get()));
+    let written = forwarded(&bench.ask(2, 0, &key, set(b"w")));
+    answer(&mut bench, written, &Response::Stored { cas: 2, value_bytes: 1 });
+    answer(&mut bench, overtaken, &Response::Miss);
+    forwarded(&bench.ask(2, 0, &key, get()));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 
 use super::COUNTED_MAX;
 use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::time::Instant;
 
 const _: () = assert!(COUNTED_MAX.is_multiple_of(16), "tags are compared as whole vectors");
 
@@ -27,6 +28,8 @@ pub(super) struct Counter {
     pub key: KeyBuf,
     /// Requests answered from a copy.
     pub copied: u64,
+    /// When a write through this core was last answered.
+    pub written: Instant,
     /// Requests in this window, including possible ones of previous keys.
     now: u32,
     /// How many of them may belong to previous keys.
