@@ -2,17 +2,16 @@
 //! key.
 //!
 //! The dialler states its identity and the requested core, the other side answers with its own
-//! facts, and both prove the key by tags over everything exchanged so far, in which each side's
-//! share of an X25519 exchange (RFC 7748) is fresh. Two session keys, one per direction (see `frame`), are
-//! derived from the cluster's key, the same bytes and the result of that exchange. So nothing recorded in one
-//! session is valid in another, and whoever gets the cluster's key later cannot read it. Without a key the same
-//! messages are exchanged and nothing is proved or encrypted.
+//! facts, and each adds its message of a Noise handshake under the cluster's key (see `noise`), which
+//! yields two session keys, one per direction (see `frame`). So nothing recorded in one session is
+//! valid in another, and whoever gets the cluster's key later cannot read it. Without a key the same
+//! facts are exchanged and nothing is proved or encrypted.
 //!
 //! ```text
 //! dialler                                    acceptor
-//!   hello:   facts, share, tag        ->
-//!                                     <-     welcome: facts, share, tag over hello and welcome
-//!   proof:   tag over all of it       ->
+//!   hello:   facts, Noise's first     ->
+//!                                     <-     welcome: facts, Noise's second
+//!   proof:   tag under a session key  ->
 //!   frames                            <->    frames
 //!
 //! | magic u32 | kind u8 | length u16 | that many bytes |                  little-endian
@@ -26,33 +25,34 @@
 //! refuse a caller that is not a member, or that claims to be one whose datagrams it does not
 //! receive.
 //!
-//! The hello's own tag proves no more than a recording could; it ensures that a node with the wrong
-//! key gets a reason instead of a silent close. Every refusal states its reason, so that it appears
-//! in both logs. Refused: TLS, which would need an authority where nodes share a secret; and Noise's NNpsk0, which
-//! is the same exchange, but hides the facts by which a refusal finds its reason.
+//! A hello may be a recording, hence the proof. Facts are authenticated but not hidden, so that every
+//! refusal can state its reason, which appears in both logs. Refused: TLS, which would need an
+//! authority where nodes share a secret.
 //!
 //! Two nodes dial each other once: the one with the smaller key dials.
 
 use std::sync::Arc;
 
-use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 use zeroize::Zeroizing;
 
 use super::frame::{BODY_BYTES_MAX, Opener, Sealer};
 use super::identity::{Boot, NodeKey};
-use super::keys::{AuthKey, Keyring, TAG_BYTES};
+use super::keys::{AuthKey, Keyring};
 use super::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use super::membership::{self, Terms};
 use ringlane_types::wire::{Reader, Writer};
 
 mod facts;
+mod noise;
 #[cfg(test)]
 mod tests;
 
 use facts::{PeerHello, read_facts, write_facts};
+pub use noise::Ephemeral;
+use noise::{Exchange, SessionKeys, Side};
 
 /// The version of this handshake, of frames and of all messages in them.
-pub const VERSION: u16 = 8;
+pub const VERSION: u16 = 9;
 
 /// Bytes of a message before its length is known.
 pub const HEAD_BYTES: usize = 7;
@@ -60,9 +60,7 @@ pub const HEAD_BYTES: usize = 7;
 /// Longest message of a handshake in bytes, head included.
 pub const MESSAGE_BYTES_MAX: usize = 512;
 
-/// The secret of one side of one handshake, from an unpredictable source.
-pub type Ephemeral = [u8; 32];
-
+const WRONG_KEY: HandshakeError = HandshakeError::Refused(HandshakeRefusal::Key);
 const MAGIC: u32 = u32::from_le_bytes(*b"RLh1");
 
 /// The facts of a node for its handshakes.
@@ -205,20 +203,17 @@ pub enum HandshakeStep {
 /// One side of one handshake.
 pub struct Handshake {
     party: Arc<Party>,
-    /// The cluster's key that both sides use.
-    key: Option<AuthKey>,
-    ephemeral: Zeroizing<Ephemeral>,
     state: State,
 }
 
-#[derive(Debug)]
+/// Without a key there is no exchange, and there are no keys.
 enum State {
     /// Dialled; the welcome is due.
-    Dialled { peer: Peer, core: u16, hello: Vec<u8> },
+    Dialled { peer: Peer, core: u16, exchange: Option<Exchange> },
     /// Accepted; the hello is due.
-    Accepted,
-    /// The hello was answered; the proof is due. Everything said so far.
-    Welcomed { other: PeerHello, said: Vec<u8> },
+    Accepted(Zeroizing<Ephemeral>),
+    /// The hello was answered; the proof is due.
+    Welcomed { other: PeerHello, keys: Option<SessionKeys> },
     /// Nothing is due.
     Over,
 }
@@ -243,25 +238,17 @@ impl Handshake {
         ephemeral: Ephemeral,
         out: &mut Vec<u8>,
     ) -> Self {
-        let (mut handshake, start) = (Self::accept(party, ephemeral), out.len());
-        message(out, Kind::Hello, |out| {
-            write_facts(&handshake.party, core, peer, pass, &handshake.share(), out);
-        });
-        append_tag(handshake.key.as_ref(), "hello", start, &[], out);
-        let hello = out[start..].to_vec();
-        handshake.state = State::Dialled { peer, core, hello };
-        handshake
+        let keys = party.key.as_ref();
+        let mut exchange = keys.map(|keys| Exchange::new(Side::Dialler, &keys.used, &ephemeral));
+        let mut facts = Vec::new();
+        write_facts(&party, core, peer, pass, &mut facts);
+        introduce(Kind::Hello, facts, exchange.as_mut(), out).expect("it depends on no input");
+        Self { party, state: State::Dialled { peer, core, exchange } }
     }
 
     /// The other side of a handshake that somebody begins.
     pub fn accept(party: Arc<Party>, ephemeral: Ephemeral) -> Self {
-        let key = party.key.as_ref().map(|keys| keys.used.clone());
-        Self { party, key, ephemeral: ephemeral.into(), state: State::Accepted }
-    }
-
-    /// What this side shows of its secret. Without a key there is no exchange.
-    fn share(&self) -> [u8; 32] {
-        if self.key.is_some() { x25519(*self.ephemeral, X25519_BASEPOINT_BYTES) } else { [0; 32] }
+        Self { party, state: State::Accepted(ephemeral.into()) }
     }
 
     /// Length of the message that `head` begins, head included. Exactly that many bytes are to be
@@ -317,27 +304,37 @@ impl Handshake {
             self.state = State::Over;
             return Err(reason.map_or(HandshakeError::Malformed, HandshakeError::RefusedBy));
         }
+        let body = &bytes[HEAD_BYTES..];
         match std::mem::replace(&mut self.state, State::Over) {
-            State::Accepted if kind == Kind::Hello as u8 => self.hello(bytes, out),
-            State::Dialled { peer, core, hello } if kind == Kind::Welcome as u8 => {
-                self.welcome(peer, core, hello, bytes, out)
+            State::Accepted(ephemeral) if kind == Kind::Hello as u8 => {
+                self.hello(&ephemeral, body, out)
             }
-            State::Welcomed { other, said } if kind == Kind::Proof as u8 => {
-                self.proof(other, said, bytes)
+            State::Dialled { peer, core, exchange } if kind == Kind::Welcome as u8 => {
+                self.welcome(peer, core, exchange, body, out)
+            }
+            State::Welcomed { other, keys } if kind == Kind::Proof as u8 => {
+                self.proof(other, keys, body)
             }
             _ => Err(HandshakeError::Malformed),
         }
     }
 
-    fn hello(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<HandshakeStep, HandshakeError> {
-        let (other, tag) = self.read(bytes)?;
-        self.check_eligible(&other)?;
-        if let Err(error) = self.verify("hello", &[bytes, tag], HandshakeRefusal::Key) {
-            // While the cluster changes its key, the dialler may be a round ahead or behind.
-            let other_key = self.party.key.as_ref().and_then(|keys| keys.other.clone());
-            self.key = Some(other_key.ok_or(error)?);
-            self.verify("hello", &[bytes, tag], HandshakeRefusal::Key)?;
-        }
+    fn hello(
+        &mut self,
+        ephemeral: &Ephemeral,
+        body: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<HandshakeStep, HandshakeError> {
+        let (other, [facts, noise]) = self.read(body)?;
+        let under = |key| {
+            let mut exchange = Exchange::new(Side::Acceptor, key, ephemeral);
+            exchange.read(facts, noise).then_some(exchange)
+        };
+        // While the cluster changes its key, the dialler may be a round ahead or behind.
+        let mut exchange = match &self.party.key {
+            Some(keys) => Some(keys.accepted().find_map(under).ok_or(WRONG_KEY)?),
+            None => None,
+        };
         let me = NodeKey::of(&self.party.id);
         if other.to != me {
             return Err(HandshakeError::Refused(HandshakeRefusal::Node));
@@ -352,16 +349,13 @@ impl Handshake {
         {
             return Err(HandshakeError::Refused(HandshakeRefusal::Core));
         }
-        let start = out.len();
         let peer = Peer { node: NodeKey::of(&other.id), core: other.core };
-        message(out, Kind::Welcome, |out| {
-            write_facts(&self.party, other.to_core, peer, 0, &self.share(), out);
-        });
-        append_tag(self.key.as_ref(), "welcome", start, bytes, out);
-        let said = [bytes, &out[start..]].concat();
+        let mut facts = Vec::new();
+        write_facts(&self.party, other.to_core, peer, 0, &mut facts);
+        introduce(Kind::Welcome, facts, exchange.as_mut(), out)?;
         let caller = Caller { node: peer.node, boot: other.boot, pass: other.pass };
         assert!(caller.node < me, "of two nodes the smaller dials");
-        self.state = State::Welcomed { other, said };
+        self.state = State::Welcomed { other, keys: exchange.map(Exchange::finish) };
         Ok(HandshakeStep::Called(caller))
     }
 
@@ -369,63 +363,58 @@ impl Handshake {
         &mut self,
         peer: Peer,
         core: u16,
-        hello: Vec<u8>,
-        bytes: &[u8],
+        mut exchange: Option<Exchange>,
+        body: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<HandshakeStep, HandshakeError> {
-        let (other, tag) = self.read(bytes)?;
-        self.check_eligible(&other)?;
-        // A recorded welcome was for another share of ours, and fails here.
-        self.verify("welcome", &[&hello, bytes, tag], HandshakeRefusal::Key)?;
+        let (other, [facts, noise]) = self.read(body)?;
+        // A recorded welcome was for another ephemeral key of ours, and fails here.
+        if exchange.as_mut().is_some_and(|exchange| !exchange.read(facts, noise)) {
+            return Err(WRONG_KEY);
+        }
         let me = Peer { node: NodeKey::of(&self.party.id), core };
         let found = Peer { node: NodeKey::of(&other.id), core: other.core };
         if found != peer || (Peer { node: other.to, core: other.to_core }) != me {
             return Err(HandshakeError::Refused(HandshakeRefusal::Node));
         }
-        let said = [&hello, bytes].concat();
-        let start = out.len();
-        message(out, Kind::Proof, |_| {});
-        append_tag(self.key.as_ref(), "proof", start, &said, out);
-        Ok(HandshakeStep::Done(self.session(other, core, &said, Direction::Dialler)))
+        let keys = exchange.map(Exchange::finish);
+        let proof = keys.as_ref().map(|keys| proof_key(&keys.sending).tag(&[]));
+        message(out, Kind::Proof, |out| out.extend(proof.iter().flatten()));
+        Ok(HandshakeStep::Done(self.session(other, core, keys)))
     }
 
     fn proof(
         &mut self,
         other: PeerHello,
-        said: Vec<u8>,
-        bytes: &[u8],
+        keys: Option<SessionKeys>,
+        tag: &[u8],
     ) -> Result<HandshakeStep, HandshakeError> {
-        let (message, tag) = self.split_tag(bytes)?;
-        if message.len() != HEAD_BYTES {
-            return Err(HandshakeError::Malformed);
-        }
-        // The hello was right, so its sender's key is; only a recording fails here.
-        self.verify("proof", &[&said, bytes, tag], HandshakeRefusal::Replay)?;
         let core = other.to_core;
-        Ok(HandshakeStep::Done(self.session(other, core, &said, Direction::Acceptor)))
+        match &keys {
+            None if !tag.is_empty() => Err(HandshakeError::Malformed),
+            // The hello was right, so its sender's key is; only a recording fails here.
+            Some(keys) if !proof_key(&keys.receiving).verifies(&[], tag) => {
+                Err(HandshakeError::Refused(HandshakeRefusal::Replay))
+            }
+            _ => Ok(HandshakeStep::Done(self.session(other, core, keys))),
+        }
     }
 
-    /// Facts and tag of a hello or welcome.
-    fn read<'b>(&self, bytes: &'b [u8]) -> Result<(PeerHello, &'b [u8]), HandshakeError> {
-        let mut reader = Reader::new(&bytes[HEAD_BYTES..]);
+    /// Reads the hello or welcome of an eligible node, and splits it into facts and Noise's message.
+    fn read<'b>(&self, body: &'b [u8]) -> Result<(PeerHello, [&'b [u8]; 2]), HandshakeError> {
+        let mut reader = Reader::new(body);
         // Everything behind the version belongs to it.
         let version = reader.u16().map_err(|_| HandshakeError::Malformed)?;
         if version != VERSION {
             return Err(HandshakeError::Refused(HandshakeRefusal::Version));
         }
         let other = read_facts(&mut reader).map_err(|_| HandshakeError::Malformed)?;
-        let tag = reader.rest();
-        if tag.len() != if other.keyed { TAG_BYTES } else { 0 } {
+        let noise = reader.rest();
+        if noise.len() != if other.keyed { noise::MESSAGE_BYTES } else { 0 } {
             return Err(HandshakeError::Malformed);
         }
-        Ok((other, tag))
-    }
-
-    /// Message and tag of a proof.
-    fn split_tag<'b>(&self, bytes: &'b [u8]) -> Result<(&'b [u8], &'b [u8]), HandshakeError> {
-        let tag_bytes = if self.party.key.is_some() { TAG_BYTES } else { 0 };
-        let end = bytes.len().checked_sub(tag_bytes).ok_or(HandshakeError::Malformed)?;
-        Ok(bytes.split_at(end))
+        self.check_eligible(&other)?;
+        Ok((other, [&body[..body.len() - noise.len()], noise]))
     }
 
     /// Refuses who does not belong here.
@@ -443,39 +432,9 @@ impl Handshake {
         Err(HandshakeError::Refused(reason))
     }
 
-    /// Verifies the tag that ends the last but one of `parts` and is the last of them.
-    fn verify(
-        &self,
-        purpose: &str,
-        parts: &[&[u8]],
-        reason: HandshakeRefusal,
-    ) -> Result<(), HandshakeError> {
-        let Some(key) = &self.key else { return Ok(()) };
-        let [said @ .., message, tag] = parts else { unreachable!("a message and its tag") };
-        let mut signed = said.to_vec();
-        signed.push(&message[..message.len() - tag.len()]);
-        if key.child(&[b"handshake", purpose.as_bytes()]).verifies(&signed, tag) {
-            Ok(())
-        } else {
-            Err(HandshakeError::Refused(reason))
-        }
-    }
-
-    fn session(
-        &self,
-        other: PeerHello,
-        core: u16,
-        said: &[u8],
-        direction: Direction,
-    ) -> Box<LinkSession> {
-        let exchanged = || Zeroizing::new(x25519(*self.ephemeral, other.share));
-        let secret = self.key.as_ref().map(|key| key.child(&[b"link", said, &*exchanged()]));
-        let key = |direction: &[u8]| Some(secret.as_ref()?.child(&[direction]));
-        let (forth, back) = (key(b"from the dialler"), key(b"to the dialler"));
-        let (ours, theirs) = match direction {
-            Direction::Dialler => (forth, back),
-            Direction::Acceptor => (back, forth),
-        };
+    fn session(&self, other: PeerHello, core: u16, keys: Option<SessionKeys>) -> Box<LinkSession> {
+        assert!(keys.is_some() == self.party.key.is_some(), "with a key no link is open");
+        let (ours, theirs) = keys.map(|keys| (keys.sending, keys.receiving)).unzip();
         assert!(matches!(self.state, State::Over), "a handshake ends once");
         assert!(NodeKey::of(&other.id) != NodeKey::of(&self.party.id), "a link joins two nodes");
         Box::new(LinkSession {
@@ -495,10 +454,22 @@ impl Handshake {
     }
 }
 
-#[derive(Clone, Copy)]
-enum Direction {
-    Dialler,
-    Acceptor,
+fn proof_key(session_key: &AuthKey) -> AuthKey {
+    session_key.child(&[b"proof"])
+}
+
+/// Appends a hello or a welcome.
+fn introduce(
+    kind: Kind,
+    mut facts: Vec<u8>,
+    exchange: Option<&mut Exchange>,
+    out: &mut Vec<u8>,
+) -> Result<(), HandshakeError> {
+    if let Some(exchange) = exchange {
+        facts.extend(exchange.write(&facts).ok_or(HandshakeError::Malformed)?);
+    }
+    message(out, kind, |out| out.put(&facts));
+    Ok(())
 }
 
 /// Appends a message whose fields `write` appends.
@@ -508,23 +479,7 @@ fn message(out: &mut Vec<u8>, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
     out.put_u8(kind as u8);
     out.put_u16(0);
     write(out);
-    set_length(start, out);
-}
-
-fn set_length(start: usize, out: &mut [u8]) {
     assert!(out.len() - start <= MESSAGE_BYTES_MAX, "the other side takes no longer one");
     let length = (out.len() - start - HEAD_BYTES) as u16;
     out[start + 5..start + HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
-}
-
-/// Appends the tag of `said` and the message at `start`, if there is a key. The message's length
-/// counts it, and is covered by it.
-fn append_tag(key: Option<&AuthKey>, purpose: &str, start: usize, said: &[u8], out: &mut Vec<u8>) {
-    let Some(key) = key else { return };
-    let end = out.len();
-    out.extend_from_slice(&[0; TAG_BYTES]);
-    set_length(start, out);
-    let key = key.child(&[b"handshake", purpose.as_bytes()]);
-    let tag = key.tag(&[said, &out[start..end]]);
-    out[end..].copy_from_slice(&tag);
 }

@@ -19,6 +19,11 @@ impl AuthKey {
         Self(blake3::derive_key("ringlane cluster key 1", contents).into())
     }
 
+    /// A key that has been derived elsewhere.
+    pub(crate) fn of_bytes(bytes: [u8; 32]) -> Self {
+        Self(bytes.into())
+    }
+
     /// A key for one purpose, which reveals nothing about this one or its other children.
     pub fn child(&self, purpose: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);

@@ -4,25 +4,24 @@ use core::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use super::super::identity::{Boot, NodeKey};
-use super::super::keys::TAG_BYTES;
 use super::super::link::{ClientEndpoint, NODE_CORE, Peer};
 use super::super::membership::Terms;
-use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, VERSION};
+use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, VERSION, noise};
 use ringlane_ring::NODE_ID_BYTES_MAX;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// Maximum plausible cores of a node: there is a link to each.
 const CORES_MAX: u16 = 1024;
 
-/// Bytes of a side's share of the key exchange.
-const SHARE_BYTES: usize = 32;
-
 /// Longest facts: see the head of this module.
 const FACTS_BYTES_MAX: usize =
-    2 + 16 + 1 + 1 + NODE_ID_BYTES_MAX + 8 + 2 + 2 + 8 + 4 + 19 + 2 + 2 + 8 + 2 + 8 + SHARE_BYTES;
+    2 + 16 + 1 + 1 + NODE_ID_BYTES_MAX + 8 + 2 + 2 + 8 + 4 + 19 + 2 + 2 + 8 + 2 + 8;
 
 const _: () = {
-    assert!(HEAD_BYTES + FACTS_BYTES_MAX + TAG_BYTES <= MESSAGE_BYTES_MAX, "any id fits");
+    assert!(
+        HEAD_BYTES + FACTS_BYTES_MAX + noise::MESSAGE_BYTES <= MESSAGE_BYTES_MAX,
+        "any id fits"
+    );
     assert!(CORES_MAX < NODE_CORE, "no core has the number of the executor beside them");
 };
 
@@ -41,18 +40,10 @@ pub(super) struct PeerHello {
     pub to: NodeKey,
     pub to_core: u16,
     pub pass: u64,
-    pub share: [u8; SHARE_BYTES],
 }
 
 /// Appends what `party` says of itself.
-pub(super) fn write_facts(
-    party: &Party,
-    core: u16,
-    to: Peer,
-    pass: u64,
-    share: &[u8; SHARE_BYTES],
-    out: &mut Vec<u8>,
-) {
+pub(super) fn write_facts(party: &Party, core: u16, to: Peer, pass: u64, out: &mut Vec<u8>) {
     out.put_u16(VERSION);
     party.terms.write(out);
     out.put_u8(party.key.is_some() as u8);
@@ -70,7 +61,6 @@ pub(super) fn write_facts(
     out.put_u64(to.node.0);
     out.put_u16(to.core);
     out.put_u64(pass);
-    out.put(share);
 }
 
 /// What the other side says of itself.
@@ -98,7 +88,6 @@ pub(super) fn read_facts(reader: &mut Reader<'_>) -> Result<PeerHello, CodecErro
         to: NodeKey(reader.u64()?),
         to_core: reader.u16()?,
         pass: reader.u64()?,
-        share: reader.take(SHARE_BYTES)?.try_into().expect("as many as were taken"),
     };
     if !(1..=CORES_MAX).contains(&other.core_count)
         || (other.core != NODE_CORE && other.core >= other.core_count)
