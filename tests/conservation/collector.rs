@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::live::resp::command;
 use crate::live::{Client, Noise};
-use crate::resp::command;
 use crate::worker::Shared;
 
 /// Lists, and as many hashes.
@@ -64,7 +64,8 @@ impl<'s> Collector<'s> {
     fn change_list(&mut self, key: usize) {
         let name = format!("list:{key}").into_bytes();
         if self.lists[key].len() >= ELEMENTS_MAX || self.noise.below(4) == 0 {
-            match self.strings(&[b"LPOP", &name, b"1"]).pop() {
+            let head = self.ask(&[b"LPOP", &name]);
+            match (head != "$-1").then(|| self.string(&head)) {
                 None if self.shared.evicts => self.lists[key].clear(),
                 popped => assert!(popped == self.lists[key].pop_front(), "the head of list {key}"),
             }
@@ -120,17 +121,21 @@ impl<'s> Collector<'s> {
     fn strings(&mut self, words: &[&[u8]]) -> Vec<Vec<u8>> {
         let strings = count(&self.ask(words), '*');
         let string = |_| {
-            let bytes = count(&self.client.line(), '$');
-            let string = self.client.take(bytes);
-            assert_eq!(self.client.line(), "");
-            string
+            let head = self.client.line();
+            self.string(&head)
         };
         (0..strings).map(string).collect()
     }
+
+    fn string(&mut self, head: &str) -> Vec<u8> {
+        let string = self.client.take(count(head, '$'));
+        assert_eq!(self.client.line(), "");
+        string
+    }
 }
 
-/// The number in a line of this `kind`; 0 for null.
+/// The number in a line of this `kind`.
 fn count(line: &str, kind: char) -> usize {
-    let number = line.strip_prefix(kind).and_then(|digits| digits.parse::<i64>().ok());
-    number.unwrap_or_else(|| panic!("{line} instead of {kind}")).max(0) as usize
+    let number = line.strip_prefix(kind).and_then(|digits| digits.parse().ok());
+    number.unwrap_or_else(|| panic!("{line} instead of {kind}"))
 }

@@ -14,8 +14,6 @@ mod collector;
 mod live;
 mod model;
 mod pipe;
-#[path = "../support/resp.rs"]
-mod resp;
 mod wire;
 mod worker;
 
