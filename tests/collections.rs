@@ -23,6 +23,17 @@ impl Random {
         (self.0 >> 33) % bound
     }
 
+    /// A command of one of these forms.
+    fn line(&mut self, forms: &[&str]) -> Vec<String> {
+        let mut line = Vec::new();
+        for word in forms[self.below(forms.len() as u64) as usize].split(' ') {
+            let times = if word.ends_with('*') { 200 + self.below(2500) } else { 1 };
+            let words = (0..times).flat_map(|_| word.trim_end_matches('*').split(','));
+            line.extend(words.map(|word| self.word(word)));
+        }
+        line
+    }
+
     /// What stands for a word of [`FORMS`].
     fn word(&mut self, word: &str) -> String {
         match word {
@@ -122,8 +133,75 @@ fn answer(client: &mut BufReader<TcpStream>, items: &mut Vec<String>) {
     }
 }
 
+/// Commands that take several slices. `WORD*` stands for thousands.
+const LONG_FORMS: &[&str] = &[
+    "RPUSH list VALUE*",
+    "LPUSH list VALUE*",
+    "LTRIM list 0 6000",
+    "RPOP list 2500",
+    "LRANGE list -5000 -1",
+    "LREM list 0 VALUE",
+    "LPOS list VALUE RANK -2 COUNT 0",
+    "LINSERT list AFTER VALUE VALUE",
+    "SADD set VALUE*",
+    "SREM set VALUE*",
+    "SMISMEMBER set VALUE*",
+    "SCARD set",
+    "HSET hash VALUE,NUMBER*",
+    "HDEL hash VALUE*",
+    "HMGET hash VALUE*",
+    "ZADD ranking CH SCORE,VALUE*",
+    "ZREM ranking VALUE*",
+    "ZPOPMIN ranking 500",
+    "ZREMRANGEBYSCORE ranking BOUND BOUND",
+    "ZRANGE ranking 0 -1 WITHSCORES",
+];
+
 #[test]
 fn random_commands_are_answered_as_by_redis() {
+    compare_with_redis(BATCHES, |random| {
+        let line = |_| {
+            let forms = if random.below(60) == 0 { ENDS } else { FORMS };
+            random.line(forms)
+        };
+        (0..BATCH).map(line).collect()
+    });
+}
+
+#[test]
+fn long_commands_are_answered_as_by_redis_alone_and_in_transactions() {
+    compare_with_redis(60, |random| {
+        let [first, last] = match random.below(4) {
+            0 => ["MULTI", "EXEC"],
+            1 => ["SWAPDB 0 1", "PING"],
+            _ => ["PING"; 2],
+        };
+        [&[first], LONG_FORMS, LONG_FORMS, LONG_FORMS, LONG_FORMS, &[last]]
+            .map(|forms| random.line(forms))
+            .into()
+    });
+}
+
+#[test]
+fn nobody_sees_a_part_of_a_long_command_even_if_its_client_leaves() {
+    let Some(server) = Server::under_test(&["--cores", "2"], free_port()) else { return };
+    let push = command(&[&["RPUSH", "list"][..], &["element"; 5000]].concat());
+    let mut observers = [connect(&server), connect(&server)];
+    for round in 1..=20 {
+        connect(&server).get_mut().write_all(&push).expect("it reads");
+        let is_done = (0..100_000).any(|look| {
+            let (observer, mut items) = (&mut observers[look % 2], Vec::new());
+            observer.get_mut().write_all(&command(&["LLEN", "list"])).expect("it reads");
+            answer(observer, &mut items);
+            let length: u32 = items[0][1..].trim_end().parse().expect("a number");
+            assert_eq!(length % 5000, 0);
+            length == 5000 * round
+        });
+        assert!(is_done);
+    }
+}
+
+fn compare_with_redis(batches: usize, batch: impl Fn(&mut Random) -> Vec<Vec<String>>) {
     let port = free_port();
     let arguments = ["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""];
     let redis = match Server::start("redis-server", &arguments, port) {
@@ -133,17 +211,14 @@ fn random_commands_are_answered_as_by_redis() {
     let Some(ours) = Server::under_test(&["--cores", "2"], free_port()) else { return };
     let mut clients = [connect(&ours), connect(&redis)];
     let mut random = Random(20_261_223);
-    for _ in 0..BATCHES {
-        let lines: Vec<Vec<String>> = (0..BATCH)
-            .map(|_| {
-                let forms = if random.below(60) == 0 { ENDS } else { FORMS };
-                let form = forms[random.below(forms.len() as u64) as usize];
-                form.split(' ').map(|word| random.word(word)).collect()
-            })
-            .collect();
+    for _ in 0..batches {
+        let lines = batch(&mut random);
         let bytes: Vec<u8> = lines.iter().flat_map(|line| command(line)).collect();
-        for client in &mut clients {
-            client.get_mut().write_all(&bytes).expect("it reads");
+        for client in &clients {
+            // Answers come before all is sent.
+            let (mut socket, bytes) =
+                (client.get_ref().try_clone().expect("a descriptor"), bytes.clone());
+            std::thread::spawn(move || socket.write_all(&bytes).expect("it reads"));
         }
         for line in &lines {
             let [ours, theirs] = clients.each_mut().map(|client| {

@@ -194,3 +194,23 @@ fn who_has_just_left_takes_no_job_and_keeps_no_slot() {
     drop(talker);
     server.wait_for("its slot", |server| server.stat("curr_connections") == 2);
 }
+
+#[test]
+fn long_elements_stay_in_their_list_until_their_clients_have_room() {
+    let server = Server::start(&["-t", "2", "-m", "512", "--connection-memory", "4MiB"]);
+    let (mut producer, element) = (server.connect(), "e".repeat(200_000));
+    let mut clients: Vec<Client> = (0..300).map(|_| server.connect()).collect();
+    (0..300).for_each(|_| drop(ask(&mut producer, &["RPUSH", "jobs", &element])));
+    server.signal("STOP");
+    clients.iter_mut().for_each(|client| client.send(&command(&["BLPOP", "jobs", "0"])));
+    server.signal("CONT");
+    std::thread::scope(|scope| {
+        for client in &mut clients {
+            scope.spawn(|| assert!(answer(client)[1] == element));
+        }
+    });
+    let cores = server.connect().stats_of("cores");
+    let peaks = cores.iter().filter(|(name, _)| name.ends_with("connection_bytes_peak"));
+    let peak = peaks.map(|(_, bytes)| bytes.parse::<u64>().unwrap()).max().expect("a core");
+    assert!(peak < 3 << 20, "{peak} bytes");
+}

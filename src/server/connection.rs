@@ -293,7 +293,11 @@ impl Connection {
                 }
                 Life::Draining => is_sent(),
                 // What its transaction holds is charged to it.
-                Life::Aborted => !self.out.is_sending() && !self.session.is_transaction_away(),
+                Life::Aborted => {
+                    !self.out.is_sending()
+                        && !self.session.is_transaction_away()
+                        && !self.session.is_lone_away
+                }
             }
     }
 

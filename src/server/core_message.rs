@@ -95,6 +95,15 @@ pub enum WaitMessage {
         function: Function,
         /// The key.
         key: KeyBuf,
+        /// The longest answer that the client has room for.
+        allowance: ringlane_types::request::Allowance,
+    },
+    /// There is an element, which stays: the client needs more room.
+    OverAllowance {
+        /// The client.
+        id: u64,
+        /// The length of the answer.
+        bytes: u32,
     },
     /// The answer for the client, if there was an element.
     Popped {

@@ -294,6 +294,7 @@ async fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>
     });
     engine.pubsub = PubSub::new(config.pubsub());
     engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
+    engine.shard.put_off_long_calls();
     if config.auth_file.is_some() {
         engine.check_rights();
     }

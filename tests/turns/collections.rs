@@ -8,10 +8,6 @@ const FLOOD: usize = 2000;
 /// Times that a command with a very long answer or argument is sent.
 const FEW: usize = 5;
 
-/// How many times as long as other turns one with thousands of elements may be. These commands are bounded but
-/// not sliced, and miss the millisecond; `docs/redis.md` says so.
-pub(crate) const ALLOWED_TURNS: u32 = 5;
-
 /// Collections with 8,000 elements, and others with some more that are long.
 pub(crate) const PREPARED: [&str; 8] = [
     "DEL list hash set ranking",

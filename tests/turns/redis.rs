@@ -340,15 +340,7 @@ fn each_command_of_redis_is_short_turns_at_its_largest() {
         for (times, line) in largest(command) {
             let commands = encode(line).repeat(*times);
             let longest = longest_turn_after(&server, prepare, || converse(&server, &commands));
-            // A command on thousands of elements is not sliced: see `collections::ALLOWED_TURNS`.
-            let is_unsliced = *times < FLOOD
-                && command
-                    .spec()
-                    .function
-                    .is_some_and(|it| it.value_type() != ringlane_types::ValueType::String);
-            let allowed =
-                crate::limit() * if is_unsliced { crate::collections::ALLOWED_TURNS } else { 1 };
-            if !is_short(&format!("{times} x {line}"), longest) && longest > allowed {
+            if !is_short(&format!("{times} x {line}"), longest) {
                 too_long.push((line, longest));
             }
         }

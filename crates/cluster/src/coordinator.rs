@@ -367,6 +367,12 @@ impl Coordinator {
         self.topology.is_sole_replica(point)
     }
 
+    /// Whether each key is on a single node. Then the caller keeps a connection's requests for a key in order.
+    #[inline]
+    pub fn keeps_one_copy(&self) -> bool {
+        self.settings.replication.replicas() == 1
+    }
+
     /// A version newer than any this core has seen, for a write answered from the store.
     #[inline]
     pub fn next_version(&mut self, now: Instant) -> Version {

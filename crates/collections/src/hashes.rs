@@ -34,17 +34,17 @@ impl<M: Memory> Run<'_, '_, M> {
 
     /// HSET, HMSET.
     pub(crate) fn set_fields(&mut self, says_only_ok: bool) -> Outcome {
-        if !self.arguments.count().is_multiple_of(2) {
+        if !self.is_resumed() && !self.arguments.count().is_multiple_of(2) {
             return Err(match says_only_ok {
                 true => "ERR wrong number of arguments for 'hmset' command",
                 false => "ERR wrong number of arguments for 'hset' command",
             });
         }
         self.check_arguments()?;
-        let mut added = 0;
-        while let (Some(field), Some(value)) = (self.arguments.next(), self.arguments.next()) {
-            added += i64::from(self.put_field(field, value)?);
-        }
+        let added = self.for_arguments(|run| {
+            let (field, value) = (run.argument()?, run.argument()?);
+            run.put_field(field, value)
+        })?;
         if says_only_ok {
             self.answer.word("OK");
         } else {
@@ -72,15 +72,6 @@ impl<M: Memory> Run<'_, '_, M> {
         Ok(())
     }
 
-    /// HMGET.
-    pub(crate) fn fields(&mut self) -> Outcome {
-        self.answer.list(self.arguments.count());
-        while self.arguments.clone().next().is_some() && self.answer_fits() {
-            self.field()?;
-        }
-        Ok(())
-    }
-
     /// HGETALL, HKEYS, HVALS.
     pub(crate) fn whole_hash(&mut self, with_names: bool, with_values: bool) -> Outcome {
         let count = self.collection.count();
@@ -89,17 +80,14 @@ impl<M: Memory> Run<'_, '_, M> {
         } else {
             self.answer.list(count);
         }
-        let answer = &mut self.answer;
-        self.collection.elements.visit(0, self.memory, |element| {
+        self.show_range(0..count, false, |answer, element| {
             if with_names {
                 answer_text(answer, element);
             }
             if with_values {
                 answer.bytes(value(element));
             }
-            self.context.fits(answer)
-        });
-        Ok(())
+        })
     }
 
     /// HSTRLEN.

@@ -21,12 +21,14 @@ mod limits;
 mod lists;
 mod memory;
 mod options;
+mod progress;
 mod ranges;
 mod run;
 mod sampling;
 mod scores;
 mod sequence;
 mod sets;
+mod slices;
 mod sorted_sets;
 #[cfg(test)]
 mod testing;
@@ -35,6 +37,8 @@ mod tests;
 
 use layout::Layout;
 pub use memory::{BlockId, Memory};
+use progress::PAUSED;
+pub use progress::{Pace, SliceProgress};
 use run::Run;
 use sequence::Sequence;
 
@@ -61,6 +65,8 @@ pub struct CollectionContext {
     pub element_bytes_max: usize,
     /// Longest answer, more than the longest element. How many elements a command may handle follows from it.
     pub answer_bytes_max: usize,
+    /// How much of the command is done now.
+    pub pace: Pace,
 }
 
 impl CollectionContext {
@@ -148,20 +154,30 @@ fn layout_of(value_type: ValueType) -> Layout {
 /// Runs a function on a collection, which is empty if there was none. The answer, which may be an error, is
 /// put into `answer`. Returns whether the collection has changed: without elements it is to be removed. Elements
 /// are not removed for an answer above the allowance of the call.
+///
+/// If `progress` is paused afterwards, at the pace [`Pace::Sliced`], call again with the same `progress` and `answer`.
 pub fn run(
     call: &Call<'_>,
     collection: &mut Collection,
     memory: &mut impl Memory,
     context: &CollectionContext,
     answer: &mut Vec<u8>,
+    progress: &mut SliceProgress,
 ) -> bool {
-    answer.clear();
-    let mut run = Run::new(call, collection, memory, context, DataWriter(answer));
-    let outcome = run.perform(call.function);
+    answer.truncate(progress.paused_at.unwrap_or(0));
+    let mut run = Run::new(call, collection, memory, context, DataWriter(answer), progress);
+    let outcome = match run.progress.removal.take() {
+        Some(removal) => run.remove(removal),
+        None if context.pace == Pace::IfShort && call.has_many_arguments() => Err(PAUSED),
+        None => run.perform(call.function),
+    };
     let has_changed = run.has_changed;
     let outcome = if has_changed || run.answer_fits() { outcome } else { Err(limits::LONG_ANSWER) };
     run.end();
-    if let Err(refusal) = outcome {
+    progress.paused_at = (outcome == Err(PAUSED)).then_some(answer.len());
+    if progress.is_paused() {
+        assert!(context.pace == Pace::Sliced || !has_changed, "what is put off has not begun");
+    } else if let Err(refusal) = outcome {
         answer.clear();
         DataWriter(answer).error(refusal);
     }
@@ -191,7 +207,7 @@ impl<M: Memory> Run<'_, '_, M> {
             HMSet => self.set_fields(true),
             HSetNx => self.set_new_field(),
             HGet => self.field(),
-            HMGet => self.fields(),
+            HMGet => self.list_each(Self::field),
             HGetAll => self.whole_hash(true, true),
             HKeys => self.whole_hash(true, false),
             HVals => self.whole_hash(false, true),
@@ -203,7 +219,7 @@ impl<M: Memory> Run<'_, '_, M> {
             HRandField => self.sample(),
             HScan | SScan | ZScan => self.scan(),
             SAdd => self.add_members(),
-            SMIsMember => self.have_members(),
+            SMIsMember => self.list_each(Self::has_member),
             SMembers => self.members(),
             SPop => self.pop_members(),
             SRandMember => self.sample(),
@@ -211,7 +227,7 @@ impl<M: Memory> Run<'_, '_, M> {
             ZIncrBy => self.add_to_score(),
             ZRem => self.remove_scored(),
             ZScore => self.score(),
-            ZMScore => self.scores(),
+            ZMScore => self.list_each(Self::score),
             ZRank => self.rank(false),
             ZRevRank => self.rank(true),
             ZCount | ZLexCount => self.count_range(function == ZLexCount),

@@ -1,20 +1,17 @@
-//! How much one command may do: it holds its core meanwhile, and its answer is made as a whole.
+//! How much one command may do: it holds its key meanwhile, and its answer is made as a whole.
 //!
 //! All limits follow from the longest item, for which the memory of connections is accounted. A command that
 //! would exceed one is refused before it changes anything.
 
 use crate::CollectionContext;
 use crate::memory::Memory;
+use crate::progress::SINGLED_BYTES;
 use crate::run::{Outcome, Refusal, Run};
 
 pub(crate) const LONG_ANSWER: Refusal =
     "ERR the answer is longer than --max-item-size: ask for a part, or use a SCAN command";
 const MANY_ELEMENTS: Refusal =
     "ERR too many elements for one command: work on a part, or raise --max-item-size";
-
-/// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
-const PASSED_BYTES: usize = 32;
-const SINGLED_BYTES: usize = 512;
 
 impl CollectionContext {
     /// Bytes that a command may go through.
@@ -26,27 +23,10 @@ impl CollectionContext {
     pub(crate) fn check_count(&self, count: usize) -> Outcome {
         if count > self.budget_bytes() / SINGLED_BYTES { Err(MANY_ELEMENTS) } else { Ok(()) }
     }
-}
 
-/// A way through a collection that may have to be given up.
-pub(crate) struct Search {
-    bytes_left: Option<usize>,
-}
-
-impl Search {
-    pub(crate) fn new(context: &CollectionContext) -> Self {
-        Self { bytes_left: Some(context.budget_bytes()) }
-    }
-
-    /// Whether it may go on behind an element of so many bytes.
-    pub(crate) fn passes(&mut self, bytes: usize) -> bool {
-        self.bytes_left = self.bytes_left.and_then(|left| left.checked_sub(PASSED_BYTES + bytes));
-        self.bytes_left.is_some()
-    }
-
-    /// Refuses the command if it was given up.
-    pub(crate) fn end(self) -> Outcome {
-        self.bytes_left.map(drop).ok_or(MANY_ELEMENTS)
+    /// Refuses to search on after so many bytes.
+    pub(crate) fn check_searched(&self, bytes: usize) -> Outcome {
+        if bytes > self.budget_bytes() { Err(MANY_ELEMENTS) } else { Ok(()) }
     }
 }
 
@@ -63,6 +43,9 @@ impl<M: Memory> Run<'_, '_, M> {
 
     /// Refuses a command that would store some elements and then find one too long.
     pub(crate) fn check_arguments(&self) -> Outcome {
+        if self.is_resumed() {
+            return Ok(());
+        }
         // Together they are usually short enough.
         self.check(self.arguments.0)
             .or_else(|_| { self.arguments }.try_for_each(|it| self.check(it)))

@@ -1,9 +1,9 @@
 //! Commands on lists.
 
 use crate::layout::{push_listed, text};
-use crate::limits::Search;
 use crate::memory::Memory;
 use crate::options::{position, positions};
+use crate::progress::Removal;
 use crate::run::{NOT_AN_INTEGER, Outcome, Run, SYNTAX, answer_text};
 use ringlane_types::call::integer;
 
@@ -18,16 +18,26 @@ impl<M: Memory> Run<'_, '_, M> {
     /// LPUSH, RPUSH, LPUSHX, RPUSHX.
     pub(crate) fn push(&mut self, to_front: bool, only_if_there: bool) -> Outcome {
         self.check_arguments()?;
-        while let Some(value) = self.arguments.next() {
-            if only_if_there && self.is_empty() {
-                break;
-            }
-            self.prepare_listed(value)?;
-            let list = &mut self.collection.elements;
-            let cursor = if to_front { list.start() } else { list.end() };
-            list.insert(cursor, &self.element, self.memory)?;
-            self.has_changed = true;
+        if only_if_there && self.is_empty() {
+            return self.count();
         }
+        self.for_arguments(|run| {
+            let value = run.argument()?;
+            run.prepare_listed(value)?;
+            let (list, pushed) = (&mut run.collection.elements, run.progress.tally);
+            let cursor = if to_front { list.start() } else { list.end() };
+            let outcome = list.insert(cursor, &run.element, run.memory).inspect_err(|_| {
+                // All or none: a client that tries again must not push some of them twice.
+                list.remove_range(
+                    if to_front { 0 } else { list.count() - pushed },
+                    pushed,
+                    run.memory,
+                );
+            });
+            run.has_changed |= outcome.is_ok() || pushed > 0;
+            outcome?;
+            Ok(true)
+        })?;
         self.count()
     }
 
@@ -49,21 +59,11 @@ impl<M: Memory> Run<'_, '_, M> {
         if wanted.is_some() {
             self.answer.list(count);
         }
-        let (list, answer, mut left) = (&mut self.collection.elements, &mut self.answer, count);
-        let mut show = |element: &[u8]| {
-            answer_text(answer, element);
-            left -= 1;
-            left > 0 && self.context.fits(answer)
-        };
-        match (count, from_front) {
-            (0, _) => return Ok(()),
-            (_, true) => list.visit(0, self.memory, &mut show),
-            (_, false) => list.visit_back(length - 1, self.memory, &mut show),
-        }
-        if !self.may_remove_answered() {
+        let first = if from_front { 0 } else { length - count };
+        self.show_range(first..first + count, !from_front, answer_text)?;
+        if count == 0 || !self.may_remove_answered() {
             return Ok(());
         }
-        let first = if from_front { 0 } else { length - count };
         self.collection.elements.remove_range(first, count, self.memory);
         self.has_changed = true;
         Ok(())
@@ -89,15 +89,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let (first, last) = (self.integer()?, self.integer()?);
         let range = positions(first, last, self.collection.count());
         self.answer.list(range.len());
-        let (answer, mut left) = (&mut self.answer, range.len());
-        if left > 0 {
-            self.collection.elements.visit(range.start, self.memory, |element| {
-                answer_text(answer, element);
-                left -= 1;
-                left > 0 && self.context.fits(answer)
-            });
-        }
-        Ok(())
+        self.show_range(range, false, answer_text)
     }
 
     /// LSET.
@@ -126,19 +118,15 @@ impl<M: Memory> Run<'_, '_, M> {
             b"AFTER" => 1,
             _ => return Err(SYNTAX),
         };
-        let list = &mut self.collection.elements;
-        let mut search = Search::new(self.context);
-        let (mut index, mut is_found) = (0, false);
-        list.visit(0, self.memory, |element| {
-            is_found = text(element) == pivot;
-            index += usize::from(!is_found);
-            !is_found && search.passes(element.len())
-        });
-        search.end()?;
-        if !is_found {
-            self.answer.integer(if list.count() == 0 { 0 } else { -1 });
+        let mut found = None;
+        self.for_range(0..self.collection.count(), false, |index, element, _, _| {
+            found = (text(element) == pivot).then_some(index);
+            found.is_none()
+        })?;
+        let Some(index) = found else {
+            self.answer.integer(if self.is_empty() { 0 } else { -1 });
             return Ok(());
-        }
+        };
         self.prepare_listed(value)?;
         let list = &mut self.collection.elements;
         list.insert(list.seek(index + behind, self.memory), &self.element, self.memory)?;
@@ -149,33 +137,19 @@ impl<M: Memory> Run<'_, '_, M> {
     /// LREM.
     pub(crate) fn remove_equal(&mut self) -> Outcome {
         let (count, value) = (self.integer()?, self.argument()?);
-        let list = &mut self.collection.elements;
         let most = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-        let mut search = Search::new(self.context);
-        let (mut found, mut index) = (Vec::new(), 0);
-        let mut look = |element: &[u8]| {
+        self.for_range(0..self.collection.count(), count < 0, |index, element, _, progress| {
             if text(element) == value {
-                found.push(index);
+                progress.indexes.push(index);
             }
-            index += 1;
-            found.len() < most && search.passes(element.len())
-        };
-        if count >= 0 {
-            list.visit(0, self.memory, &mut look);
-        } else if list.count() > 0 {
-            list.visit_back(list.count() - 1, self.memory, &mut look);
-            let last = list.count() - 1;
-            found.iter_mut().for_each(|index| *index = last - *index);
-            found.reverse();
+            progress.indexes.len() < most
+        })?;
+        self.context.check_count(self.progress.indexes.len())?;
+        self.answer.integer(self.progress.indexes.len() as i64);
+        if count < 0 {
+            self.progress.indexes.reverse();
         }
-        search.end()?;
-        self.context.check_count(found.len())?;
-        for index in found.iter().rev() {
-            list.remove_range(*index, 1, self.memory);
-        }
-        self.has_changed = !found.is_empty();
-        self.answer.integer(found.len() as i64);
-        Ok(())
+        self.remove(Removal::Found)
     }
 
     /// LTRIM.
@@ -222,28 +196,18 @@ impl<M: Memory> Run<'_, '_, M> {
                         ... or use negative to start from the end of the list",
             );
         }
-        let list = &self.collection.elements;
-        let mut search = Search::new(self.context);
-        let (mut found, mut seen, mut to_skip) = (Vec::new(), 0, rank.unsigned_abs() - 1);
-        let mut look = |element: &[u8]| {
+        let (length, most) = (self.collection.count(), most.min(self.collection.count()));
+        let range = if rank > 0 { 0..most } else { length - most..length };
+        self.for_range(range, rank < 0, |index, element, _, progress| {
             if text(element) == value {
-                if to_skip == 0 {
-                    found.push(seen);
-                } else {
-                    to_skip -= 1;
+                progress.tally += 1;
+                if progress.tally as u64 >= rank.unsigned_abs() {
+                    progress.indexes.push(index);
                 }
             }
-            seen += 1;
-            seen < most && found.len() < wanted.unwrap_or(1) && search.passes(element.len())
-        };
-        let last = list.count().saturating_sub(1);
-        if rank > 0 {
-            list.visit(0, self.memory, &mut look);
-        } else {
-            list.visit_back(last, self.memory, &mut look);
-            found.iter_mut().for_each(|index| *index = last - *index);
-        }
-        search.end()?;
+            progress.indexes.len() < wanted.unwrap_or(1)
+        })?;
+        let found = &self.progress.indexes;
         match (wanted, found.first()) {
             (None, None) => self.answer.null(),
             (None, Some(index)) => self.answer.integer(*index as i64),

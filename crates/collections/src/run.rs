@@ -2,6 +2,7 @@
 
 use crate::layout::{push_string, text};
 use crate::memory::{Memory, NoMemory};
+use crate::progress::{Pace, SLICE_BYTES, SliceProgress};
 use crate::{Collection, CollectionContext};
 use ringlane_types::call::{Arguments, Call, integer};
 use ringlane_types::data::DataWriter;
@@ -36,6 +37,9 @@ pub(crate) struct Run<'a, 'b, M> {
     pub(crate) has_changed: bool,
     /// An element on its way into the collection.
     pub(crate) element: Vec<u8>,
+    pub(crate) progress: &'a mut SliceProgress,
+    /// What is left of the slice, in bytes that may be gone through.
+    pub(crate) time_left: usize,
     random: u64,
 }
 
@@ -46,6 +50,7 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
         memory: &'a mut M,
         context: &'a CollectionContext,
         answer: DataWriter<'a>,
+        progress: &'a mut SliceProgress,
     ) -> Self {
         let (element, random) = (std::mem::take(&mut collection.element), context.random);
         let (arguments, allowance) = (call.arguments, call.allowance.0 as usize);
@@ -58,6 +63,8 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
             answer,
             has_changed: false,
             element,
+            progress,
+            time_left: if context.pace == Pace::Whole { usize::MAX } else { SLICE_BYTES },
             random,
         }
     }
@@ -125,17 +132,26 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
         Ok(())
     }
 
+    /// SMISMEMBER, HMGET, ZMSCORE: a list of what `one` answers to each argument.
+    pub(crate) fn list_each(&mut self, one: fn(&mut Self) -> Outcome) -> Outcome {
+        if !self.is_resumed() {
+            self.answer.list(self.arguments.count());
+        }
+        self.for_arguments(|run| one(run).map(|()| true)).map(drop)
+    }
+
     /// SREM, HDEL.
     pub(crate) fn remove_members(&mut self) -> Outcome {
-        let mut removed = 0;
-        for name in self.arguments {
-            let elements = &mut self.collection.elements;
-            if let Some(found) = elements.find(name, self.context.seed, self.memory) {
-                elements.remove(&found, self.memory);
-                removed += 1;
-            }
-        }
-        self.has_changed |= removed > 0;
+        let removed = self.for_arguments(|run| {
+            let name = run.argument()?;
+            let elements = &mut run.collection.elements;
+            let Some(found) = elements.find(name, run.context.seed, run.memory) else {
+                return Ok(false);
+            };
+            elements.remove(&found, run.memory);
+            run.has_changed = true;
+            Ok(true)
+        })?;
         self.answer.integer(removed);
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::hashes::value;
 use crate::layout::{score, string};
 use crate::memory::Memory;
-use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX, answer_text};
+use crate::run::{NOT_AN_INTEGER, Outcome, Run, SYNTAX, answer_text};
 use crate::scores::written;
 use crate::sorted_sets::member;
 use ringlane_types::ValueType;
@@ -21,12 +21,7 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn sample(&mut self) -> Outcome {
         let members = self.collection.count();
         let Some(wanted) = self.arguments.next() else {
-            if members == 0 {
-                self.answer.null();
-                return Ok(());
-            }
-            let index = self.random(members);
-            self.show_at(index, false);
+            self.show_any();
             return Ok(());
         };
         let wanted = integer(wanted).ok_or(NOT_AN_INTEGER)?;
@@ -39,27 +34,34 @@ impl<M: Memory> Run<'_, '_, M> {
         if wanted < -i64::MAX / 2 {
             return Err("ERR value is out of range");
         }
-        if members == 0 {
-            self.answer.list(0);
-        } else if wanted < 0 {
-            self.context.check_count(wanted.unsigned_abs() as usize)?;
-            let drawn: Vec<usize> =
-                (0..wanted.unsigned_abs()).map(|_| self.random(members)).collect();
-            self.answer.list(drawn.len());
-            self.show_each(&drawn, with_more);
-        } else {
-            let chosen = self.different(members, wanted as usize)?;
-            self.answer.list(chosen.len());
-            self.show_each(&chosen, with_more);
+        let count = wanted.unsigned_abs() as usize;
+        if wanted >= 0 || members == 0 {
+            self.draw_different(count)?;
+        } else if !self.is_resumed() {
+            self.context.check_count(count).and(self.expect(count))?;
+            self.progress.indexes = (0..count).map(|_| self.random(members)).collect();
         }
-        Ok(())
+        self.answer.list(self.progress.indexes.len());
+        self.for_found(|run, index| run.show_at(index, with_more))
     }
 
-    /// So many different numbers below `bound`, or all, in order (Floyd's algorithm).
-    pub(crate) fn different(&mut self, bound: usize, count: usize) -> Result<Vec<usize>, Refusal> {
-        self.context.check_count(count.min(bound))?;
-        if count >= bound {
-            return Ok((0..bound).collect());
+    /// Answers with a random element, if there is one, and returns its index.
+    pub(crate) fn show_any(&mut self) -> Option<usize> {
+        let index = (!self.is_empty()).then(|| self.random(self.collection.count()));
+        match index {
+            Some(index) => self.show_at(index, false),
+            None => self.answer.null(),
+        }
+        index
+    }
+
+    /// Draws so many different elements, or all, in order (Floyd's algorithm).
+    pub(crate) fn draw_different(&mut self, count: usize) -> Outcome {
+        let bound = self.collection.count();
+        let count = count.min(bound);
+        self.context.check_count(count).and(self.expect(count))?;
+        if self.is_resumed() {
+            return Ok(());
         }
         let mut chosen = BTreeSet::new();
         for last in bound - count..bound {
@@ -68,46 +70,12 @@ impl<M: Memory> Run<'_, '_, M> {
                 chosen.insert(last);
             }
         }
-        Ok(chosen.into_iter().collect())
-    }
-
-    /// Answers with the elements of these numbers, in this order.
-    pub(crate) fn show_each(&mut self, indexes: &[usize], with_more: bool) {
-        /// Elements that are passed by in the time that it takes to look for one.
-        const PASSED: usize = 64;
-        let is_large = self.collection.bytes() > self.context.answer_bytes_max;
-        if is_large || indexes.len() < 2 || indexes.len() * PASSED < self.collection.count() {
-            return indexes.iter().for_each(|index| self.show_at(*index, with_more));
-        }
-        // All of them are met on one way through the collection.
-        let mut order: Vec<usize> = (0..indexes.len()).collect();
-        order.sort_unstable_by_key(|at| indexes[*at]);
-        let (mut copies, mut found) = (Vec::new(), vec![0..0; indexes.len()]);
-        let (mut next, mut passed) = (order.iter().copied().peekable(), 0);
-        self.collection.elements.visit(0, self.memory, |element| {
-            let start = copies.len();
-            while let Some(at) = next.next_if(|at| indexes[*at] == passed) {
-                if copies.len() == start {
-                    copies.extend_from_slice(element);
-                }
-                found[at] = start..copies.len();
-            }
-            passed += 1;
-            next.peek().is_some()
-        });
-        for range in found {
-            if !self.answer_fits() {
-                break;
-            }
-            show(&mut self.answer, self.collection.value_type, &copies[range], with_more);
-        }
+        self.progress.indexes = chosen.into_iter().collect();
+        Ok(())
     }
 
     /// Answers with an element; `with_more` with its value or score, too.
-    fn show_at(&mut self, index: usize, with_more: bool) {
-        if !self.answer_fits() {
-            return;
-        }
+    pub(crate) fn show_at(&mut self, index: usize, with_more: bool) {
         let (answer, value_type) = (&mut self.answer, self.collection.value_type);
         self.collection.elements.visit(index, self.memory, |element| {
             show(answer, value_type, element, with_more);

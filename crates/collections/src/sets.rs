@@ -1,68 +1,45 @@
 //! Commands on sets.
 
 use crate::memory::Memory;
+use crate::progress::Removal;
 use crate::run::{Outcome, Run, answer_text};
 
 impl<M: Memory> Run<'_, '_, M> {
     /// SADD.
     pub(crate) fn add_members(&mut self) -> Outcome {
         self.check_arguments()?;
-        let (mut added, seed) = (0, self.context.seed);
-        while let Some(member) = self.arguments.next() {
-            if self.collection.elements.find(member, seed, self.memory).is_some() {
-                continue;
+        let added = self.for_arguments(|run| {
+            let (member, seed) = (run.argument()?, run.context.seed);
+            if run.collection.elements.find(member, seed, run.memory).is_some() {
+                return Ok(false);
             }
-            self.prepare(&[member])?;
-            self.collection.elements.insert_hashed(&self.element, seed, self.memory)?;
-            self.has_changed = true;
-            added += 1;
-        }
+            run.prepare(&[member])?;
+            run.collection.elements.insert_hashed(&run.element, seed, run.memory)?;
+            run.has_changed = true;
+            Ok(true)
+        })?;
         self.answer.integer(added);
-        Ok(())
-    }
-
-    /// SMISMEMBER.
-    pub(crate) fn have_members(&mut self) -> Outcome {
-        self.answer.list(self.arguments.count());
-        while self.arguments.clone().next().is_some() {
-            self.has_member()?;
-        }
         Ok(())
     }
 
     /// SMEMBERS.
     pub(crate) fn members(&mut self) -> Outcome {
         self.answer.set(self.collection.count());
-        let answer = &mut self.answer;
-        self.collection.elements.visit(0, self.memory, |element| {
-            answer_text(answer, element);
-            self.context.fits(answer)
-        });
-        Ok(())
+        self.show_range(0..self.collection.count(), false, answer_text)
     }
 
     /// SPOP.
     pub(crate) fn pop_members(&mut self) -> Outcome {
-        let members = self.collection.count();
-        let chosen: &[usize] = match self.wanted()? {
-            Some(count) => {
-                let many = self.different(members, count)?;
-                self.answer.set(many.len());
-                &{ many }
-            }
-            None if members == 0 => {
-                self.answer.null();
-                &[]
-            }
-            None => &[self.random(members)],
-        };
-        self.show_each(chosen, false);
-        if self.may_remove_answered() {
-            for index in chosen.iter().rev() {
-                self.collection.elements.remove_range(*index, 1, self.memory);
+        let Some(count) = self.wanted()? else {
+            if let Some(index) = self.show_any().filter(|_| self.may_remove_answered()) {
+                self.collection.elements.remove_range(index, 1, self.memory);
                 self.has_changed = true;
             }
-        }
-        Ok(())
+            return Ok(());
+        };
+        self.draw_different(count)?;
+        self.answer.set(self.progress.indexes.len());
+        self.for_found(|run, index| run.show_at(index, false))?;
+        if self.may_remove_answered() { self.remove(Removal::Found) } else { Ok(()) }
     }
 }

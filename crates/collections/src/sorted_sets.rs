@@ -6,12 +6,12 @@
 use std::ops::Range;
 
 use crate::layout::{SCORE_BYTES, push_string, score, string, text};
-use crate::limits::Search;
 use crate::memory::Memory;
+use crate::progress::Removal;
 use crate::ranges::{Bound, By, Selection, between};
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
 use crate::scores::{read, written};
-use ringlane_types::call::Function;
+use ringlane_types::call::{Arguments, Function};
 use ringlane_types::data::DataWriter;
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
@@ -130,7 +130,7 @@ impl<M: Memory> Run<'_, '_, M> {
         self.remove_ranks(rank..rank + 1);
     }
 
-    fn remove_ranks(&mut self, range: Range<usize>) {
+    pub(crate) fn remove_ranks(&mut self, range: Range<usize>) {
         if range.is_empty() {
             return;
         }
@@ -202,36 +202,24 @@ impl<M: Memory> Run<'_, '_, M> {
             }
             pairs = self.arguments;
         }
-        let Conditions { only_new, only_present, only_greater, only_less, adds, .. } = conditions;
-        let count = pairs.count();
-        if count == 0 || !count.is_multiple_of(2) {
-            return Err(SYNTAX);
+        if !self.is_resumed() {
+            check_pairs(conditions, pairs)?;
         }
-        if only_new && only_present {
-            return Err("ERR XX and NX options at the same time are not compatible");
-        }
-        if (only_new && (only_greater || only_less)) || (only_greater && only_less) {
-            return Err("ERR GT, LT, and/or NX options at the same time are not compatible");
-        }
-        if adds && count > 2 {
-            return Err("ERR INCR option supports a single increment-element pair");
-        }
-        if { pairs }.step_by(2).any(|score| read(score).is_none()) {
-            return Err(NO_FLOAT);
-        }
+        self.arguments = pairs;
         self.check_arguments()?;
-        let (mut added, mut changed, mut last) = (0, 0, Scored::Refused);
-        while let (Some(score), Some(name)) = (pairs.next(), pairs.next()) {
-            last = self.put_score(name, read(score).ok_or(NO_FLOAT)?, conditions)?;
-            added += i64::from(matches!(last, Scored::New(_)));
-            changed += i64::from(matches!(last, Scored::Changed(_)));
-        }
+        let (adds, mut last) = (conditions.adds, Scored::Refused);
+        let counted = self.for_arguments(|run| {
+            let (score, name) = (run.argument()?, run.argument()?);
+            last = run.put_score(name, read(score).ok_or(NO_FLOAT)?, conditions)?;
+            let is_changed = matches!(last, Scored::Changed(_));
+            Ok(matches!(last, Scored::New(_)) || (is_changed && conditions.counts_changes))
+        })?;
         match last {
             Scored::Refused if adds => self.answer.null(),
             Scored::New(score) | Scored::Changed(score) | Scored::Same(score) if adds => {
                 self.answer.double(&written(score));
             }
-            _ => self.answer.integer(added + if conditions.counts_changes { changed } else { 0 }),
+            _ => self.answer.integer(counted),
         }
         Ok(())
     }
@@ -252,13 +240,10 @@ impl<M: Memory> Run<'_, '_, M> {
 
     /// ZREM.
     pub(crate) fn remove_scored(&mut self) -> Outcome {
-        let mut removed = 0;
-        while let Some(name) = self.arguments.next() {
-            if let Some(score) = self.score_of(name) {
-                self.remove_member(name, score);
-                removed += 1;
-            }
-        }
+        let removed = self.for_arguments(|run| {
+            let name = run.argument()?;
+            Ok(run.score_of(name).inspect(|score| run.remove_member(name, *score)).is_some())
+        })?;
         self.answer.integer(removed);
         Ok(())
     }
@@ -269,15 +254,6 @@ impl<M: Memory> Run<'_, '_, M> {
         match self.score_of(name) {
             Some(score) => self.answer.double(&written(score)),
             None => self.answer.null(),
-        }
-        Ok(())
-    }
-
-    /// ZMSCORE.
-    pub(crate) fn scores(&mut self) -> Outcome {
-        self.answer.list(self.arguments.count());
-        while self.arguments.clone().next().is_some() {
-            self.score()?;
         }
         Ok(())
     }
@@ -321,22 +297,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let Selection { range, is_reversed, with_scores } =
             Selection::read(function, self.arguments, set, self.memory)?;
         self.answer.list(range.len());
-        self.show_ranks(range, is_reversed, with_scores);
-        Ok(())
-    }
-
-    fn show_ranks(&mut self, range: Range<usize>, is_reversed: bool, with_scores: bool) {
-        let (set, answer, mut left) = (&self.collection.elements, &mut self.answer, range.len());
-        let mut shown = |element: &[u8]| {
-            show(answer, element, with_scores);
-            left -= 1;
-            left > 0 && self.context.fits(answer)
-        };
-        match (range.is_empty(), is_reversed) {
-            (true, _) => {}
-            (_, true) => set.visit_back(range.end - 1, self.memory, &mut shown),
-            (_, false) => set.visit(range.start, self.memory, &mut shown),
-        }
+        self.show_range(range, is_reversed, |answer, element| show(answer, element, with_scores))
     }
 
     /// ZPOPMIN, ZPOPMAX.
@@ -349,11 +310,8 @@ impl<M: Memory> Run<'_, '_, M> {
         if wanted.is_some() || count == 0 {
             self.answer.list(count);
         }
-        self.show_ranks(range.clone(), from_end, true);
-        if self.may_remove_answered() {
-            self.remove_ranks(range);
-        }
-        Ok(())
+        self.show_range(range.clone(), from_end, |answer, element| show(answer, element, true))?;
+        if self.may_remove_answered() { self.remove(Removal::Ranks(range)) } else { Ok(()) }
     }
 
     /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX.
@@ -366,13 +324,31 @@ impl<M: Memory> Run<'_, '_, M> {
         };
         let range = between(ends, by, &self.collection.elements, self.memory)?;
         self.context.check_count(range.len())?;
-        // Their names are copied and hashed.
-        let (mut search, mut ranks) = (Search::new(self.context), range.clone());
-        let passes = |element: &[u8]| ranks.next().is_some() && search.passes(element.len());
-        self.collection.elements.visit(range.start, self.memory, passes);
-        search.end()?;
+        // Their names are copied and hashed, so they count as searched.
+        self.for_range(range.clone(), false, |_, _, _, _| true)?;
         self.answer.integer(range.len() as i64);
-        self.remove_ranks(range);
-        Ok(())
+        self.remove(Removal::Ranks(range))
     }
+}
+
+/// Refuses a ZADD that would fail halfway.
+fn check_pairs(conditions: Conditions, pairs: Arguments<'_>) -> Outcome {
+    let Conditions { only_new, only_present, only_greater, only_less, adds, .. } = conditions;
+    let count = pairs.count();
+    if count == 0 || !count.is_multiple_of(2) {
+        return Err(SYNTAX);
+    }
+    if only_new && only_present {
+        return Err("ERR XX and NX options at the same time are not compatible");
+    }
+    if (only_new && (only_greater || only_less)) || (only_greater && only_less) {
+        return Err("ERR GT, LT, and/or NX options at the same time are not compatible");
+    }
+    if adds && count > 2 {
+        return Err("ERR INCR option supports a single increment-element pair");
+    }
+    if { pairs }.step_by(2).any(|score| read(score).is_none()) {
+        return Err(NO_FLOAT);
+    }
+    Ok(())
 }

@@ -10,11 +10,21 @@ struct Bench {
     collection: Collection,
     memory: Heap,
     random: u64,
+    /// That of the first attempt; slices follow if it pauses.
+    pace: Pace,
+    /// Slices of the last command.
+    slices: u32,
 }
 
 impl Bench {
     fn new(value_type: ValueType) -> Self {
-        Self { collection: Collection::new(value_type), memory: Heap::default(), random: 1 }
+        Self {
+            collection: Collection::new(value_type),
+            memory: Heap::default(),
+            random: 1,
+            pace: Pace::IfShort,
+            slices: 0,
+        }
     }
 
     /// Runs a function and returns its answer, items divided by blanks.
@@ -25,13 +35,32 @@ impl Bench {
         }
         let (mut answer, call) = (Vec::new(), Call::new(function, Arguments(&list)));
         self.random += 1;
-        let context = CollectionContext {
+        let mut context = CollectionContext {
+            pace: self.pace,
             seed: 3,
             random: self.random,
             element_bytes_max: 100_000,
             answer_bytes_max: 1 << 20,
         };
-        run(&call, &mut self.collection, &mut self.memory, &context, &mut answer);
+        let mut progress = SliceProgress::default();
+        self.slices = 0;
+        loop {
+            run(
+                &call,
+                &mut self.collection,
+                &mut self.memory,
+                &context,
+                &mut answer,
+                &mut progress,
+            );
+            if !progress.is_paused() {
+                break;
+            }
+            if std::mem::replace(&mut context.pace, Pace::Sliced) == Pace::IfShort {
+                progress = SliceProgress::default();
+            }
+            self.slices += 1;
+        }
         let text = String::from_utf8_lossy(&answer).replace("\r\n", " ");
         let words = text.split(' ').filter(|word| !word.starts_with('$') && !word.is_empty());
         words.collect::<Vec<_>>().join(" ")
@@ -246,7 +275,7 @@ fn a_copy_is_the_same() {
         let all = bench.ask(Function::ZRange, "0 -1 WITHSCORES");
         let mut memory = Heap::default();
         let collection = Collection::from_copy(&copy, &mut memory).expect("room");
-        let mut other = Bench { collection, memory, random: 1 };
+        let mut other = Bench { collection, memory, random: 1, pace: Pace::IfShort, slices: 0 };
         assert_eq!(other.ask(Function::ZRange, "0 -1 WITHSCORES"), all);
         assert_eq!(
             other.ask(Function::ZScore, "member:3"),
@@ -300,5 +329,37 @@ fn what_would_take_long_or_answer_much_is_refused_and_changes_nothing() {
             assert_eq!(bench.ask(LLen, ""), count, "{function:?}");
         }
         assert!(fill == RPush || bench.ask(SScan, "0 COUNT 999999").starts_with("*2"), "{fill:?}");
+    }
+}
+
+#[test]
+fn a_long_command_does_in_slices_what_it_does_at_once() {
+    use Function::*;
+    let words = |word: fn(u32) -> String| (0..6000).map(word).collect::<Vec<_>>().join(" ");
+    let (names, even) = (words(|n| format!("{n}")), words(|n| format!("{}", 2 * n)));
+    let (few, pairs) = (words(|n| format!("{}", n % 7)), words(|n| format!("{} {n}", n % 4999)));
+    let changed = format!("CH GT {}", words(|n| format!("{n} {}", 2 * n)));
+    #[rustfmt::skip]
+    let scripts: [&[(Function, &str)]; 4] = [
+        &[(RPush, &few), (LPush, &names), (LPos, "3 RANK -2 COUNT 0"), (LPos, "3 RANK 500 MAXLEN 11000"),
+          (LInsert, "AFTER 7 new"), (LRem, "-500 2"), (LRem, "0 5"), (RPop, "3000"), (LPop, "2500"), (LRange, "0 -1")],
+        &[(SAdd, &names), (SRandMember, "-500"), (SPop, "256"), (SMIsMember, &even), (SRem, &even), (SMembers, ""),
+          (SPop, "9999")],
+        &[(HSet, &pairs), (HMGet, &even), (HRandField, "700 WITHVALUES"), (HDel, &even), (HGetAll, "")],
+        &[(ZAdd, &pairs), (ZAdd, &changed), (ZMScore, &even), (ZPopMax, "2500"), (ZRemRangeByRank, "100 -3500"),
+          (ZRevRange, "0 -1 WITHSCORES"), (ZRem, &even), (ZPopMin, "9999")],
+    ];
+    for script in scripts {
+        let [mut whole, mut sliced] = [(); 2].map(|()| Bench::new(script[0].0.value_type()));
+        whole.pace = Pace::Whole;
+        for &(function, arguments) in script {
+            let answer = whole.ask(function, arguments);
+            assert!(
+                sliced.ask(function, arguments) == answer && !answer.starts_with('-'),
+                "{function:?}"
+            );
+            assert!(whole.slices == 0 && sliced.slices > 1, "{function:?} {arguments:.20}");
+            assert_eq!(whole.collection.count(), sliced.collection.count());
+        }
     }
 }

@@ -168,6 +168,14 @@ impl ClusterPart {
 }
 
 impl Engine {
+    /// Whether a request that is passed on may take place after later ones for its key, unless they wait for
+    /// it: it may wait for room on a link, or follow its key to another node. With several copies the
+    /// coordinator keeps the order; with one, most requests never reach it.
+    #[inline]
+    pub(super) fn may_be_overtaken(&self) -> bool {
+        self.cluster_part.as_ref().is_some_and(|part| part.coordinator.keeps_one_copy())
+    }
+
     /// Puts this engine into cluster mode. Its shard must be empty.
     pub fn join_cluster(&mut self, coordinator: Coordinator, retention: &RetentionTimes) {
         enable_tombstones(&mut self.shard, retention);

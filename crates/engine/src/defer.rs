@@ -10,7 +10,7 @@ use ringlane_protocol::pipeline::{
 use ringlane_protocol::{Output, Reply, encode};
 use ringlane_ring::Point;
 use ringlane_types::codec;
-use ringlane_types::request::{Allowance, ItemRef, Request, Response, Value};
+use ringlane_types::request::{Allowance, ItemRef, NEEDS_SLICES, Request, Response, Value};
 use ringlane_types::time::Instant;
 
 /// Longest value that is copied to wait behind unanswered requests. A longer one of this core is
@@ -49,25 +49,18 @@ impl Engine {
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        let (mut allowed, mut loose) = (Allowed::default(), Order::default());
+        let mut allowed = Allowed::default();
+        let mut is_loose = self.may_be_overtaken();
+        let may_be_long = request.operation.is_on_collection();
         if let Some(allowance) = request.operation.allowance() {
             let bytes_max = self.pipeline_bytes_max(outbox);
             allowed = pipeline.allowance(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
-            if allowed.bytes < self.config.shard.item_bytes_max {
+            if allowed.bytes < self.config.shard.item_bytes_max || may_be_long {
                 *allowance = Allowance(allowed.bytes);
-            }
-            if self.may_be_overtaken(allowed) {
-                loose = order;
+                is_loose = true;
             }
         }
-        pipeline.reserve_allowed(reply, allowed, loose)
-    }
-
-    /// Whether a read may take place after requests that are sent later: if it comes back for its
-    /// length, or if another node has it wait for room on a link.
-    #[inline]
-    fn may_be_overtaken(&self, allowed: Allowed) -> bool {
-        allowed.bytes < self.config.shard.item_bytes_max || self.cluster_part.is_some()
+        pipeline.reserve_allowed(reply, allowed, if is_loose { order } else { Order::default() })
     }
 
     /// Performs a request that may have to wait for others of its connection, or passes it on. It `is_here`
@@ -142,14 +135,30 @@ impl Engine {
         if !self.resume_transaction(session, now, outbox) {
             return Awaited::Room;
         }
-        let pipeline = &mut session.pipeline;
+        let awaited = self.issue_deferred(&mut session.pipeline, now, out, outbox);
+        let pipeline = &session.pipeline;
+        let is_due = pipeline.next_deferred(0) == Some(0) && !out.is_full();
+        if is_due && needs_slices(pipeline.deferred(0)) && !self.send_off_lone(session, outbox) {
+            return Awaited::Room;
+        }
+        awaited
+    }
+
+    /// The same for all but those that need slices.
+    fn issue_deferred(
+        &mut self,
+        pipeline: &mut Pipeline,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Awaited {
         let (mut from, mut left, work) = (0, LOOKED_UP_MAX, self.shard.work());
         while let Some(position) = pipeline.next_deferred(from)
             && !out.is_full()
         {
             let deferred = pipeline.deferred(position);
             let mut request = codec::decode_request(&deferred.request).expect("encoded by a core");
-            if pipeline.is_behind(position) {
+            if pipeline.is_behind(position) || needs_slices(deferred) {
                 from = position + 1;
                 continue;
             }
@@ -192,8 +201,9 @@ impl Engine {
                 Some(Ok(allowed)) => allowed,
                 Some(Err(awaited)) => return awaited,
             };
-            let limited = is_read && allowed.bytes < self.config.shard.item_bytes_max;
-            let is_loose = is_read && self.may_be_overtaken(allowed);
+            let limited = (is_read && allowed.bytes < self.config.shard.item_bytes_max)
+                || request.operation.is_on_collection();
+            let is_loose = limited || self.may_be_overtaken();
             let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
             let allowance = if limited { Allowance(allowed.bytes) } else { Allowance::FULL };
@@ -203,9 +213,8 @@ impl Engine {
             match point {
                 None => outbox.send(owner, sequence, consistency, request),
                 Some(point) => {
-                    let asker = outbox.asker(sequence);
                     let demand = Demand { request, consistency, point };
-                    self.ask_replicas(asker, demand, now, outbox);
+                    self.ask_replicas(outbox.asker(sequence), demand, now, outbox);
                 }
             }
         }
@@ -288,6 +297,10 @@ impl Engine {
         self.commands.end(failure);
         self.pin_written(out);
     }
+}
+
+fn needs_slices(deferred: &Deferred) -> bool {
+    deferred.value_bytes >= Some(NEEDS_SLICES)
 }
 
 /// An output that copies all values.

@@ -4,7 +4,7 @@ use super::Engine;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::hash::{KeyHash, core_of};
 use ringlane_types::key::Key;
-use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::request::{Allowance, Operation, Request, Response};
 use ringlane_types::time::Instant;
 
 impl Engine {
@@ -14,11 +14,12 @@ impl Engine {
         &mut self,
         key: Key<'_>,
         function: Function,
+        allowance: Allowance,
         now: Instant,
         answer: impl FnOnce(&Response<'_>),
     ) -> Option<()> {
         let hash = self.stored_hash(key);
-        let operation = Operation::Call(Call::new(function, Arguments(b"")));
+        let operation = Operation::Call(Call { allowance, ..Call::new(function, Arguments(b"")) });
         let is_free = !self.transactions.locks.hold(hash);
         is_free
             .then(|| self.perform_alone(&Request { key: key.bytes, hash, operation }, now, answer))

@@ -100,7 +100,6 @@ pub trait Outbox: PeerOutbox {
     }
 
     /// Sends a transaction to core `core`, which may be this one: [`Engine::accept`].
-    #[expect(clippy::boxed_local, reason = "it is boxed for its journey")]
     fn transact(&mut self, _core: u32, _transaction: Box<Transaction>) {
         unreachable!("nobody asked for one");
     }
@@ -152,6 +151,8 @@ pub struct Session {
     subscriber: Option<SubscriberId>,
     /// Messages wait for it that could not be written yet, see [`Engine::deliver`].
     pub has_messages: bool,
+    /// Its oldest request travels as a transaction. The caller clears this when that comes home.
+    pub is_lone_away: bool,
     /// Requests that the connection may still issue before others get their turn. The caller resets
     /// it for each turn. Below zero if the last one took more than was left.
     pub quantum: i32,
@@ -198,6 +199,7 @@ impl Default for Session {
             upcoming: Upcoming::default(),
             subscriber: None,
             has_messages: false,
+            is_lone_away: false,
             quantum: i32::MAX,
         }
     }

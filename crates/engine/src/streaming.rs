@@ -16,7 +16,7 @@ use crate::defer::encoded;
 use crate::transaction::locks::Locks;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming};
 use ringlane_protocol::command_stats::Failure;
-use ringlane_protocol::pipeline::Completion;
+use ringlane_protocol::pipeline::{Allowed, Completion, Order};
 use ringlane_protocol::{Context, Reply};
 use ringlane_shard::{Shard, StageRefusal, Staging};
 use ringlane_types::codec;
@@ -171,7 +171,12 @@ impl Engine {
         };
         session.upcoming = Upcoming::Value(Box::new(StreamingBody {
             request: encoded(request),
-            sequence: session.pipeline.reserve(reply),
+            sequence: match self.may_be_overtaken() {
+                true => {
+                    session.pipeline.reserve_allowed(reply, Allowed::default(), Order::of(request))
+                }
+                false => session.pipeline.reserve(reply),
+            },
             consistency: reply.form.consistency(),
             target,
             is_lent: false,

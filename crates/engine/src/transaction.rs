@@ -21,7 +21,7 @@
 //! short one on keys of one core needs no locks: it is one slice.
 //!
 //! RENAME and its like depend on values: `transfer` tells how they travel. `flush` is about FLUSHALL and SWAPDB,
-//! `clustered` about clusters.
+//! `clustered` about clusters, `lone` about single commands that take long.
 //!
 //! Refused: locking whole cores, which is simpler but lets two transactions never run side by side;
 //! collecting votes from all cores at once, which deadlocks or has to try again.
@@ -31,11 +31,12 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use crate::defer::defer;
 use crate::{Batch, BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_shard::LongCall;
 use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Database;
-use ringlane_types::request::{Allowance, Get, Operation, Request, Response};
+use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
 mod clustered;
@@ -43,7 +44,9 @@ pub(crate) mod execution;
 mod expected;
 mod flush;
 pub(crate) mod locks;
+mod lone;
 mod messages;
+mod performing;
 mod transfer;
 
 use expected::{growth, part_bytes, returns};
@@ -75,6 +78,10 @@ pub struct Transaction {
     number: usize,
     /// Its requests are answered as they are in the shard, for WATCH.
     is_inspection: bool,
+    /// It is a single request of a pipeline.
+    is_lone: bool,
+    /// The request that is due, if a part of it has been performed.
+    unfinished: Option<LongCall>,
     /// What is done with their values, if anything.
     transfer: Option<Box<Transfer>>,
     /// It has no requests, but does this to all keys.
@@ -192,6 +199,8 @@ impl Transaction {
             position: 0,
             number: 0,
             is_inspection,
+            is_lone: false,
+            unfinished: None,
             transfer: None,
             on_all_keys: None,
             verdict: Verdict::Performed,
@@ -438,13 +447,17 @@ impl Engine {
         if transaction.phase == Phase::Performing {
             transaction.pause_if_long(budget)?;
             let noted = self.shard.changes_noted();
+            let mut outcome = Ok(());
             match (transaction.verdict, &transaction.transfer, transaction.on_all_keys) {
                 (Verdict::Performed, _, Some(what)) => self.perform_on_all_keys(what),
-                (Verdict::Performed, None, _) => self.perform_part(transaction, now, budget)?,
+                (Verdict::Performed, None, _) => {
+                    outcome = self.perform_part(transaction, now, budget)
+                }
                 (Verdict::Performed, Some(_), _) => self.make_changes(transaction, now),
                 _ => {}
             }
             self.shard.sign_changes(noted, transaction.client.number());
+            outcome?;
             if let Some(transfer) = &transaction.transfer {
                 self.shard.name_changes(noted, transfer.event);
             }
@@ -497,7 +510,7 @@ impl Engine {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
                 }
-            } else {
+            } else if !transaction.is_lone {
                 let (is_read, is_list) = returns(&mut request.operation);
                 transaction.expected_bytes += SHORT_ANSWER_BYTES + request.key.len();
                 // A number is no longer than the question for it.
@@ -528,45 +541,6 @@ impl Engine {
             Response::Hit(hit) => Some(((hit.cas, hit.deadline), hit.value_bytes as usize)),
             _ => None,
         }
-    }
-
-    /// Performs the requests of a part.
-    fn perform_part(
-        &mut self,
-        transaction: &mut Transaction,
-        now: Instant,
-        budget: &mut u32,
-    ) -> Result<(), Pause> {
-        let is_short = transaction.is_short();
-        let is_own = transaction.client.core == self.config.core;
-        let Transaction { parts, position, number, room, is_inspection, .. } = transaction;
-        let Part { watched, requests, answers, .. } = &mut parts[transaction.due];
-        while let Some((message, next)) = requests.at(*position) {
-            if !is_short && *budget == 0 {
-                return Err(Pause::Turn);
-            }
-            if *number >= watched.len() {
-                let work = self.shard.work();
-                let allowance = Allowance::of(*room);
-                let request = decoded(message, &self.transactions.databases);
-                let request = request.with_allowance(allowance);
-                let before = answers.bytes();
-                let mut answer = |response: &Response<'_>| answers.push_answer(response);
-                if *is_inspection {
-                    answer(&self.shard.execute(&request, now));
-                } else {
-                    self.perform_alone(&request, now, answer);
-                }
-                *room = room.saturating_sub(answers.bytes() - before);
-                let traffic = &mut self.traffic;
-                *if is_own { &mut traffic.taken } else { &mut traffic.served } += 1;
-                let work = self.shard.work().wrapping_sub(work);
-                let copied = quantum::of_input(message.len() + answers.bytes() - before);
-                *budget = budget.saturating_sub(1 + quantum::WORK_WEIGHT * work + copied);
-            }
-            (*position, *number) = (next, *number + 1);
-        }
-        Ok(())
     }
 
     /// Unlocks the keys of a part, as far as they are locked.

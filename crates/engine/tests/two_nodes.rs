@@ -360,6 +360,25 @@ fn no_write_overtakes_a_read_that_waits_for_room_on_a_link() {
 }
 
 #[test]
+fn with_one_copy_a_request_waits_for_the_write_before_it() {
+    let mut pair = Pair::new(Replication::new(1, 1, 1).expect("valid"));
+    let mut forwarded = 0;
+    for key in 0..8 {
+        pair.pending =
+            [request((5, key, 1)), request((5, key, 2)), request((0, key, 0))].concat().into();
+        pair.feed();
+        while let Some((_, frame)) = pair.frames.front() {
+            // The first might be handed back in a new view, and the second be performed.
+            assert_eq!(ringlane_cluster::message::Messages::new(frame).count(), 1);
+            forwarded += 1;
+            pair.deliver();
+        }
+        assert!(pair.is_done() && pair.out.bytes.ends_with(b"cc\r\nEND\r\n"));
+    }
+    assert!(forwarded > 0, "some of the keys are the other node's");
+}
+
+#[test]
 fn keys_of_one_tag_change_as_one_where_their_only_copy_is() {
     for (replicas, expected) in [(1, 2), (2, 1)] {
         let mut pair = Pair::new(Replication::new(replicas, replicas, 1).expect("valid"));

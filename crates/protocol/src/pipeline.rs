@@ -23,7 +23,7 @@ use std::collections::VecDeque;
 use super::command_stats::Failure;
 use super::gather::{self, Gathered, Outcome};
 use super::{Output, Reply, ReplyForm, encode_gathered};
-use ringlane_types::request::Response;
+use ringlane_types::request::{NEEDS_SLICES, Response};
 use ringlane_types::time::Instant;
 
 mod completion;
@@ -286,7 +286,7 @@ impl Pipeline {
     }
 
     /// The same for a read whose answer may be as long as it is `allowed`, and that has an `order` if
-    /// it may come back undone because of that.
+    /// it may come back undone because of that; or for any request that later ones could overtake.
     #[inline]
     pub fn reserve_allowed(&mut self, reply: &Reply<'_>, allowed: Allowed, order: Order) -> u32 {
         debug_assert!(reply.key.len() <= u8::MAX as usize, "only memcached's answers repeat keys");
@@ -500,7 +500,7 @@ impl Pipeline {
         self.sums.came(std::mem::take(&mut slot.allowed));
         assert!(slot.order.is_loose(), "a read that was not limited came back undone");
         self.sums.put_off(slot, Some(value_bytes), request.to_vec());
-        self.note_answer(value_bytes as usize);
+        self.note_answer((value_bytes & !NEEDS_SLICES) as usize);
     }
 
     /// Forgets the oldest request.

@@ -264,6 +264,16 @@ impl Shard {
         }
     }
 
+    /// Has clients hear nothing of the present request: they have heard of an earlier slice of it.
+    pub(super) fn mute_request(&mut self) {
+        let feed = self.feed.iter_mut().filter(|feed| !feed.is_incomplete);
+        for noted in feed.flat_map(|feed| feed.noted.iter_mut().rev()) {
+            if let Noted::Key { cause: Cause::Client, becomes, .. } = noted {
+                return *becomes = Becomes::Gone(None);
+            }
+        }
+    }
+
     /// Notes the key of a record that another replica sent.
     #[inline]
     pub(super) fn note_replica(&mut self, key: &[u8], hash: KeyHash, now: Instant) {

@@ -8,19 +8,22 @@
 use std::cell::Cell;
 use std::collections::HashSet;
 
-use super::function::SCRATCH_BYTES_KEPT;
 use super::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
 use super::removal::RemovalReason;
 use super::{Chain, Entry, PIECE_HEADER_BYTES, Shard};
-use ringlane_collections::{BlockId, Collection, CollectionContext, Memory, run};
+use ringlane_collections::{BlockId, Collection, CollectionContext, Memory, Pace, run};
 use ringlane_types::ValueType;
 use ringlane_types::call::Call;
 use ringlane_types::command::Access;
 use ringlane_types::data::{Data, DataWriter};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
-use ringlane_types::request::{ItemRef, Request, Response};
+use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
+
+mod long_call;
+
+pub use long_call::LongCall;
 
 /// Blocks of a collection that are freed at once with it; more are freed in slices.
 const FREED_AT_ONCE: usize = 32;
@@ -32,6 +35,9 @@ const ANSWER_BYTES_PER_WORK: usize = 128;
 const READ_BYTES_PER_WORK: usize = 2 << 10;
 /// What an answer may have beyond the longest item, so that any block of short elements fits.
 const ANSWER_EXCESS_BYTES: usize = 64 << 10;
+
+/// Room that a long command asks for at first. If its answer needs more, it is made again.
+const FIRST_ANSWER_BYTES: u32 = 32 << 10;
 
 const NOT_REPLICATED: &[u8] =
     b"-ERR lists, sets, hashes and sorted sets need a node without a cluster\r\n";
@@ -58,6 +64,10 @@ pub(super) struct Collections {
     filled: Vec<KeyBuf>,
     /// A command is at work: blocks cannot be taken from it.
     pub(super) is_working: bool,
+    /// The command of which the next request performs a part.
+    lent: Option<LongCall>,
+    /// Whether other long ones come back undone.
+    puts_off_long: bool,
 }
 
 /// A collection on its way into an item.
@@ -65,6 +75,15 @@ enum Stored<'v> {
     Packed(&'v [u8]),
     /// The number of its chain, and its bytes.
     Large(u32, usize),
+}
+
+/// How well a chunk must suit a packed collection.
+#[derive(PartialEq)]
+enum Fit {
+    /// At least half of it is used.
+    Snug,
+    /// It is large enough: removing elements must not fail for lack of a smaller one.
+    Any,
 }
 
 /// The chunks of a collection.
@@ -86,6 +105,8 @@ impl Collections {
             awaited: HashSet::new(),
             filled: Vec::new(),
             is_working: false,
+            lent: None,
+            puts_off_long: false,
         }
     }
 
@@ -140,6 +161,8 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
+        let is_lent = self.collections.lent.is_some();
+        let mut long = self.collections.lent.take().unwrap_or_default();
         if self.tombstone_policy.is_some() {
             return Response::Data(Data(NOT_REPLICATED));
         }
@@ -154,16 +177,49 @@ impl Shard {
             return Response::WrongType;
         }
         let mut collection = self.take_collection(found.map(|(_, head)| head), value_type);
-        let mut answer = std::mem::take(&mut self.scratch.answer);
-        answer.clear();
-        answer.shrink_to(SCRATCH_BYTES_KEPT);
-        if let Some((_, head)) = &found {
+        if !is_lent && self.collections.puts_off_long && call.allowance.is_limited() {
+            long.pace = Pace::IfShort;
+        }
+        long.begin_slice(found.is_some(), &mut self.scratch.answer);
+        let head = found.map(|(_, head)| head);
+        let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
+        let has_elements = collection.count() > 0;
+        let is_kept = self.return_collection(request, found, collection, has_changed, now);
+        if long.has_changed && has_elements {
+            self.mute_request();
+        }
+        self.drain_inline(now);
+        if !is_kept {
+            return Response::OutOfMemory;
+        }
+        long.end_slice(has_elements, has_changed, &mut self.scratch.answer);
+        let answer = &self.scratch.answer;
+        let value_bytes = if long.progress.is_paused() {
+            self.collections.lent = is_lent.then_some(long);
+            FIRST_ANSWER_BYTES | NEEDS_SLICES
+        } else if !long.has_changed && answer.len() > call.allowance.0 as usize {
+            answer.len() as u32
+        } else {
+            return Response::Data(Data(answer));
+        };
+        Response::OverAllowance { value_bytes, request: &[] }
+    }
+
+    /// Runs a command, or a slice of it, on the collection of the item `head`. Returns whether that has changed.
+    fn run_slice(
+        &mut self,
+        call: &Call<'_>,
+        head: Option<Head>,
+        collection: &mut Collection,
+        long: &mut LongCall,
+        now: Instant,
+    ) -> bool {
+        if let Some(head) = &head {
             self.use_item(head, now);
             self.guard(head);
         }
         self.collections.commands += 1;
         self.collections.is_working = true;
-        let owner = found.map_or(ItemRef(0), |(_, head)| head.item);
         let context = CollectionContext {
             seed: self.collections.seed,
             random: self.collections.seed
@@ -173,26 +229,21 @@ impl Shard {
                 .min(self.item_bytes_max as usize)
                 .saturating_sub(16),
             answer_bytes_max: self.item_bytes_max as usize + ANSWER_EXCESS_BYTES,
+            pace: long.pace,
         };
-        let mut chunks = Chunks { shard: self, owner, now };
-        let has_changed = run(call, &mut collection, &mut chunks, &context, &mut answer);
+        let mut answer = std::mem::take(&mut self.scratch.answer);
+        let mut chunks =
+            Chunks { shard: self, owner: head.map_or(ItemRef(0), |head| head.item), now };
+        let has_changed =
+            run(call, collection, &mut chunks, &context, &mut answer, &mut long.progress);
         self.collections.is_working = false;
-        if let Some((_, head)) = &found {
+        if let Some(head) = &head {
             self.unguard(head);
         }
         let read = self.collections.read_bytes.take() / READ_BYTES_PER_WORK;
         self.work = self.work.wrapping_add((read + answer.len() / ANSWER_BYTES_PER_WORK) as u32);
         self.scratch.answer = answer;
-        let is_kept = self.return_collection(request, found, collection, has_changed, now);
-        self.drain_inline(now);
-        if !is_kept {
-            return Response::OutOfMemory;
-        }
-        let answer = &self.scratch.answer;
-        if !has_changed && answer.len() > call.allowance.0 as usize {
-            return Response::OverAllowance { value_bytes: answer.len() as u32, request: &[] };
-        }
-        Response::Data(Data(answer))
+        has_changed
     }
 
     /// Notes whether somebody waits for elements of a key.
@@ -346,8 +397,9 @@ impl Shard {
         let value_type = collection.value_type();
         if let Some(packed) = collection.packed() {
             let stored = (value_type, Stored::Packed(packed));
-            let is_kept = head.is_some_and(|head| self.overwrite_packed(&head, packed))
-                || self.place_collection(request, head, stored, now).is_some();
+            let is_kept = head.is_some_and(|head| self.overwrite_packed(&head, packed, Fit::Snug))
+                || self.place_collection(request, head, stored, now).is_some()
+                || head.is_some_and(|head| self.overwrite_packed(&head, packed, Fit::Any));
             self.give_up(collection);
             return is_kept;
         }
@@ -391,11 +443,11 @@ impl Shard {
     }
 
     /// Writes a packed collection over the one that was there, if its chunk suits it.
-    fn overwrite_packed(&mut self, head: &Head, packed: &[u8]) -> bool {
+    fn overwrite_packed(&mut self, head: &Head, packed: &[u8], fit: Fit) -> bool {
         let memory = self.slab.memory();
         let shape = Shape { value_bytes: packed.len(), ..head.shape(memory) };
         let room = self.slab.chunk_bytes_of(head.item);
-        if shape.chunk_bytes() > room || 2 * shape.chunk_bytes() < room {
+        if shape.chunk_bytes() > room || (fit == Fit::Snug && 2 * shape.chunk_bytes() < room) {
             return false;
         }
         let (at, before) = (head.value_offset(memory), head.value_bytes(memory));

@@ -46,6 +46,7 @@ mod ttl_wheel;
 mod value;
 
 pub use changes::{Cause, ShardChange};
+pub use collection::LongCall;
 pub use config::{Eviction, ShardConfig};
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};

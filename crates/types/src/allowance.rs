@@ -25,3 +25,7 @@ impl Default for Allowance {
         Self::FULL
     }
 }
+
+/// Set in the length by which a request comes back undone if it needs time as well as room: it has to be performed
+/// in slices, while its key is locked. No value is that long.
+pub const NEEDS_SLICES: u32 = 1 << 31;

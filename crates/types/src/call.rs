@@ -65,11 +65,18 @@ impl<'b> Call<'b> {
         }
     }
 
-    /// Whether it may answer, compare or remove any number of them.
+    /// Whether it names more elements than can be handled without a pause.
+    pub fn has_many_arguments(&self) -> bool {
+        const FEW: usize = 256;
+        self.arguments.0.len() > FEW * b"$0\r\n\r\n".len() && { self.arguments }.nth(FEW).is_some()
+    }
+
+    /// Whether it may add, answer, compare or remove any number of them.
     #[inline(never)]
     pub fn goes_through_elements(&self) -> bool {
         use Function::*;
         self.has_many_elements()
+            || (self.function.value_type() != ValueType::String && self.has_many_arguments())
             || matches!(
                 self.function,
                 LInsert | LRem | LTrim | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex
@@ -358,6 +365,7 @@ impl Arguments<'_> {
 impl<'b> Iterator for Arguments<'b> {
     type Item = &'b [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'b [u8]> {
         let (length, start) = bulk_length(self.0)?;
         let end = start.checked_add(length)?;

@@ -12,7 +12,7 @@ use crate::hash::KeyHash;
 use crate::key::{Database, Key};
 use crate::time::Deadline;
 
-pub use crate::allowance::Allowance;
+pub use crate::allowance::{Allowance, NEEDS_SLICES};
 pub use crate::marks::Marks;
 
 /// One operation on one key.
@@ -101,6 +101,12 @@ impl Operation<'_> {
     #[inline]
     pub fn returns_copy(&self) -> bool {
         matches!(self, Operation::Call(call) if call.function != Function::GetDel)
+    }
+
+    /// Whether it is a command on a list, set, hash or sorted set.
+    #[inline]
+    pub fn is_on_collection(&self) -> bool {
+        matches!(self, Operation::Call(call) if call.function.value_type() != crate::ValueType::String)
     }
 
     /// The longest value that its answer may bring; `None` if that is always short.

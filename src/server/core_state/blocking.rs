@@ -18,12 +18,15 @@ use ringlane_protocol::ReplyForm;
 use ringlane_protocol::resp::{PopQuery, encode_no_list};
 use ringlane_types::call::Function;
 use ringlane_types::key::KeyBuf;
+use ringlane_types::request::Allowance;
 use ringlane_types::time::Instant;
 
 mod queues;
 
 /// Keys of ended waits that a turn has forgotten.
 const KEYS_PER_TURN: usize = 64;
+/// An element up to this length is taken without asking for connection memory.
+const SHORT: Allowance = Allowance(UNCOUNTED_BYTES as u32);
 
 const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connection-memory\r\n";
 const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
@@ -38,6 +41,8 @@ pub(super) struct Waits {
     bytes: usize,
     /// Those whose wait is to be ended.
     over: Vec<u64>,
+    /// Those that wait for so many bytes of connection memory, to take a long element.
+    for_room: BTreeMap<u64, u32>,
     queues: queues::Queues,
     /// Questions about keys that a transaction has for a moment. They are asked again once in each turn: as
     /// messages to this core they would keep it from the one that ends the transaction.
@@ -54,6 +59,8 @@ struct Waiting {
     until: Option<Instant>,
     /// The key whose owner is being asked.
     asked: Option<usize>,
+    /// The longest answer that it has room for.
+    allowance: Allowance,
     /// Some key has got elements since the first one was asked.
     has_news: bool,
     is_listed: bool,
@@ -101,6 +108,7 @@ impl CoreState {
             until,
             since: self.now,
             asked: None,
+            allowance: SHORT,
             has_news: false,
             is_listed: false,
         };
@@ -117,10 +125,13 @@ impl CoreState {
         }
         if let Some(key) = client.keys.get(at) {
             client.asked = Some(at);
-            let (function, key) = (client.function, key.clone());
+            self.waits.for_room.remove(&id);
+            let (function, key, allowance) = (client.function, key.clone(), client.allowance);
             let owner = self.engine.core_of(&key.bytes);
-            return mesh
-                .send(owner, CoreMessage::Wait(WaitMessage::Pop { home, id, function, key }));
+            return mesh.send(
+                owner,
+                CoreMessage::Wait(WaitMessage::Pop { home, id, function, key, allowance }),
+            );
         }
         client.asked = None;
         if std::mem::take(&mut client.has_news) {
@@ -129,25 +140,44 @@ impl CoreState {
         client.is_listed = true;
         let (function, keys) = (client.function, client.keys.clone());
         let client = WaitingClient { since: client.since, home, id };
+        self.allow(id, SHORT);
         for key in keys {
             let owner = self.engine.core_of(&key.bytes);
             mesh.send(owner, CoreMessage::Wait(WaitMessage::List { client, function, key }));
         }
     }
 
+    /// Charges a client for an answer of up to this length, in place of what it was allowed before.
+    fn allow(&mut self, id: u64, allowance: Allowance) {
+        let client = self.waits.clients.get_mut(&id).expect("it waits");
+        if std::mem::replace(&mut client.allowance, allowance) != allowance
+            && let Some(connection) = self.connections.named(client.token)
+        {
+            connection.set_collected(if allowance == SHORT { 0 } else { allowance.0 as usize });
+            let holding = connection.holding();
+            self.memory.settle(client.token.index, &mut connection.charge, holding);
+        }
+    }
+
     /// Handles a message about clients that wait.
     pub(in crate::server) fn on_wait(&mut self, message: WaitMessage, mesh: &mut Mesh) {
         match message {
-            WaitMessage::Pop { home, id, function, key } => {
-                let Some(element) = self.pop(&key, function) else {
-                    let again = WaitMessage::Pop { home, id, function, key };
+            WaitMessage::Pop { home, id, function, key, allowance } => {
+                let Some(outcome) = self.pop(id, &key, function, allowance) else {
+                    let again = WaitMessage::Pop { home, id, function, key, allowance };
                     return self.waits.postponed.push(again);
                 };
-                let has_taken = element.is_some();
-                mesh.send(home, CoreMessage::Wait(WaitMessage::Popped { id, element }));
+                let has_taken = matches!(outcome, WaitMessage::Popped { element: Some(_), .. });
+                mesh.send(home, CoreMessage::Wait(outcome));
                 if has_taken {
                     self.tell_next(&key, mesh);
                 }
+            }
+            WaitMessage::OverAllowance { id, bytes } => {
+                let Some(client) = self.waits.clients.get_mut(&id) else { return };
+                client.asked = None;
+                self.allow(id, SHORT);
+                self.waits.for_room.insert(id, bytes);
             }
             WaitMessage::Popped { id, element } => {
                 let Some(client) = self.waits.clients.get(&id) else { return };
@@ -184,8 +214,22 @@ impl CoreState {
         if !self.waits.over.is_empty() {
             self.end_some_waits(mesh);
         }
-        self.tell_of_filled(mesh);
-        !self.waits.postponed.is_empty() || !self.waits.over.is_empty()
+        while let Some((&id, &bytes)) = self.waits.for_room.first_key_value()
+            && self.memory.admits_collected(bytes as usize)
+        {
+            self.allow(id, Allowance(bytes));
+            self.ask_owner(id, 0, mesh);
+        }
+        self.tell_of_filled(mesh) || !self.waits.postponed.is_empty() || !self.waits.over.is_empty()
+    }
+
+    /// Whether there is room by now for a client that waits to take a long element.
+    #[inline]
+    pub(super) fn has_room_for_element(&self) -> bool {
+        self.waits
+            .for_room
+            .first_key_value()
+            .is_some_and(|(_, bytes)| self.memory.has_room(*bytes as usize))
     }
 
     /// Ends waits that are over, as many as a turn has time for.
@@ -207,8 +251,10 @@ impl CoreState {
         let client = self.waits.clients.remove(&id).expect("it waits");
         let home = self.engine.config().core;
         self.waits.bytes -= counted_bytes(&client.keys);
+        self.waits.for_room.remove(&id);
         if let Some(connection) = self.connection(client.token) {
             connection.lists.leave(List::Blocked);
+            connection.set_collected(0);
         }
         if client.is_listed {
             for key in client.keys {

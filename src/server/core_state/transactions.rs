@@ -16,7 +16,7 @@ const REQUESTS_PER_TURN: u32 = 1024;
 
 impl CoreState {
     /// Takes a transaction that has arrived here, or come home.
-    pub(in crate::server) fn take_transaction(&mut self, transaction: Box<Transaction>) {
+    pub(in crate::server) fn take_transaction(&mut self, mut transaction: Box<Transaction>) {
         if !transaction.is_done() {
             return self.engine.accept(transaction);
         }
@@ -25,6 +25,13 @@ impl CoreState {
             return self.finish(token, sequence, &|reply, mut out| {
                 encode_admin(reply, AdminAnswer::Done, &mut out);
             });
+        }
+        if transaction.is_lone() {
+            if let Some(connection) = self.connection(token) {
+                connection.session.is_lone_away = false;
+            }
+            let (to, databases) = (ReplyTo { token, sequence }, *self.engine.databases());
+            return transaction.answer_lone(databases, |response| self.complete(to, response));
         }
         // Whoever has left meanwhile gets no answer.
         if let Some(connection) = self.connection(token)

@@ -236,6 +236,7 @@ impl CoreState {
             || !self.waiting.ready.is_empty()
             || !self.waiting.modest.is_empty()
             || self.agenda.has_ready()
+            || self.has_room_for_element()
             || (self.memory.is_freed() && self.has_waiting())
     }
 

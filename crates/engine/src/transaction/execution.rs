@@ -140,6 +140,7 @@ impl Session {
 
     /// Forgets a transaction that is on its way: nobody will hear of it.
     pub fn abandon_transaction(&mut self) {
+        self.is_lone_away = false;
         if self.is_transaction_away() {
             self.upcoming = Upcoming::Request;
         }

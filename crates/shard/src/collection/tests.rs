@@ -202,3 +202,52 @@ fn a_copy_of_a_collection_gets_no_default_ttl() {
     bench.now = now.after(Duration::from_secs(9));
     assert_eq!(bench.ask("a", Function::LLen, &[]), ":1");
 }
+
+#[test]
+fn without_memory_a_push_adds_nothing_and_elements_can_be_removed() {
+    let mut bench = Bench::new(Eviction::None, 4 << 20);
+    bench.ask("short", Function::RPush, &["an element of some length"; 20]);
+    let (element, mut length) = ("e".repeat(1000), 0);
+    while bench.ask("long", Function::RPush, &[&element[..]; 333]).starts_with(':') {
+        length += 333;
+    }
+    assert!(bench.ask("long", Function::LPush, &[&element[..]; 333]).starts_with("-OOM"));
+    assert_eq!(bench.ask("long", Function::LLen, &[]), format!(":{length}"));
+    while bench.ask("long", Function::RPush, &[&element]).starts_with(':') {}
+    (0..20).for_each(|_| assert!(bench.ask("short", Function::LPop, &[]).ends_with("length")));
+}
+
+#[test]
+fn a_hash_that_is_read_all_the_time_outlives_those_that_nobody_reads() {
+    let words: Vec<String> =
+        (0..5000).flat_map(|field| [field.to_string(), "v".repeat(100)]).collect();
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let losses = [Eviction::Adaptive, Eviction::Lru, Eviction::S3Fifo].map(|eviction| {
+        let (mut bench, mut made) = (Bench::new(eviction, 16 << 20), 0);
+        for cold in 0..400 {
+            if (0..20).any(|_| bench.ask("hot", Function::HLen, &[]) == ":0") {
+                bench.ask("hot", Function::HSet, &words);
+                made += 1;
+                continue;
+            }
+            bench.now = bench.now.after(Duration::from_millis(10));
+            bench.ask(&format!("cold{cold}"), Function::HSet, &words[..2000]);
+            bench.shard.maintain(bench.now, 256);
+        }
+        made - 1
+    });
+    assert_eq!(losses, [0; 3]);
+}
+
+#[test]
+fn a_command_begins_anew_if_its_collection_goes_between_two_slices() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    bench.ask("list", Function::RPush, &["old"]);
+    bench.shard.lend_call(LongCall::sliced());
+    bench.ask("list", Function::RPush, &["new"; 1000]);
+    let unfinished = bench.shard.take_unfinished_call().expect("it is long");
+    bench.perform("list", Operation::Delete(Delete::default()));
+    bench.shard.lend_call(unfinished);
+    assert_eq!(bench.ask("list", Function::RPush, &["new"; 1000]), ":1000");
+    assert!(bench.shard.take_unfinished_call().is_none());
+}

@@ -25,7 +25,7 @@
 
 use super::frequency;
 use super::ghost::Ghost;
-use super::sweep::{Chunks, Hand, Random, Round, SCAN_MAX};
+use super::sweep::{Chunks, Hand, Owners, Random, Round, SCAN_MAX};
 use super::worth::{USES_MASK, Worth, logarithm, power};
 use super::{ChunkState, EvictionView, Head};
 use crate::item;
@@ -41,6 +41,8 @@ const PASSED: i64 = 11;
 /// A random item of another class changes the cutoff there this many times as much as one that the
 /// hand passes: a class that evicts little depends on it.
 const SAMPLE_WEIGHT: i64 = 64;
+/// The first large collections that a class evicts are worth at most this part of an average item.
+const FIRST_WORTH_PART: u64 = 16;
 /// The policy learns from about one in this many reads.
 const LEARNED_READS: u32 = 16;
 /// The memory for evicted keys is at most this part of the shard's: one key for 128 bytes.
@@ -60,6 +62,7 @@ struct Class {
     hand: Hand,
     /// Items worth at most this much per byte are evicted; a logarithm.
     cutoff: i64,
+    has_met_blocks: bool,
 }
 
 impl Adaptive {
@@ -102,13 +105,14 @@ impl Adaptive {
         }
         self.learn(view, class);
         let bytes = logarithm(view.slab.classes[class as usize].chunk_bytes.into());
-        let Class { hand, cutoff } = &mut self.classes[class as usize];
+        let Class { hand, cutoff, has_met_blocks } = &mut self.classes[class as usize];
         let mut search = Search {
             worth: &self.worth,
             stamp: item::stamp(view.now),
             cutoff: *cutoff + bytes,
             left: SCAN_MAX,
             least: None,
+            has_met_blocks,
         };
         let victim = search.next(view, hand.round(view, class));
         *cutoff = search.cutoff - bytes;
@@ -163,11 +167,14 @@ struct Search<'a> {
     left: u32,
     /// The one worth least of those passed.
     least: Option<(i64, ItemRef)>,
+    /// Whether a search in this class has ever met a large collection.
+    has_met_blocks: &'a mut bool,
 }
 
 impl Search<'_> {
     /// The next item up to the cutoff, or the one worth least of some.
     fn next(&mut self, view: &EvictionView<'_>, mut round: Round<'_>) -> Option<Head> {
+        let mut owners = Owners::default();
         while self.left > 0 {
             let Some(chunks) = round.rest_of_page() else { break };
             let passed = self.pass(&chunks, view.flush.epoch);
@@ -179,7 +186,15 @@ impl Search<'_> {
             match view.chunk_state(chunk) {
                 ChunkState::Unevictable => {}
                 ChunkState::Dead(head) => return Some(head),
+                ChunkState::Live(head) if owners.skips(chunk, &head, &mut round) => {}
                 ChunkState::Live(head) => {
+                    if chunk != head.item
+                        && head.is_typed()
+                        && !std::mem::replace(self.has_met_blocks, true)
+                    {
+                        // It falls by evictions only, and a few hundred of these are all there is.
+                        self.cutoff = self.cutoff.min(-logarithm(FIRST_WORTH_PART));
+                    }
                     let worth = self.worth.of(head.accessed, self.stamp);
                     if worth <= self.cutoff {
                         self.cutoff -= PASSED;

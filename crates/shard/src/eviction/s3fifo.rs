@@ -21,7 +21,7 @@ use arrayvec::ArrayVec;
 
 use super::frequency;
 use super::ghost::Ghost;
-use super::sweep::{Hand, Random, SCAN_MAX, chunks_of};
+use super::sweep::{Hand, Owners, Random, SCAN_MAX, chunks_of};
 use super::{ChunkState, EvictionView, Head};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
@@ -155,10 +155,12 @@ impl S3Fifo {
         let hand = &mut self.classes[class as usize].hand;
         let mut coolest: Option<Head> = None;
         let mut seen = 0;
-        for chunk in hand.round(view, class) {
+        let (mut round, mut owners) = (hand.round(view, class), Owners::default());
+        while let Some(chunk) = round.next() {
             let head = match view.chunk_state(chunk) {
                 ChunkState::Unevictable => continue,
                 ChunkState::Dead(head) => return Some(head),
+                ChunkState::Live(head) if owners.skips(chunk, &head, &mut round) => continue,
                 ChunkState::Live(head) => head,
             };
             if head.accessed & MAIN != 0 {

@@ -13,6 +13,8 @@
 
 use std::marker::PhantomData;
 
+use arrayvec::ArrayVec;
+
 use super::{ChunkState, EvictionView};
 use crate::item::{self, Head};
 use crate::slab::{self, Slab};
@@ -20,6 +22,8 @@ use ringlane_types::request::ItemRef;
 
 /// Maximum items examined for one victim.
 pub(super) const SCAN_MAX: u32 = 32;
+/// Maximum pieces examined besides, of items that were examined already.
+const SKIPS_MAX: u32 = 2048;
 /// Items remembered per class.
 const SAMPLES: usize = 128;
 /// The cutoff is the rank of this many-th of [`SAMPLES`].
@@ -77,10 +81,12 @@ impl<O: Order> Sweep<O> {
         // Free chunks and held items count too, so that a victim is found in bounded time unless
         // there is none: then the whole class is visited once.
         let mut seen = 0;
-        for chunk in state.hand.round(view, class) {
+        let (mut round, mut owners) = (state.hand.round(view, class), Owners::default());
+        while let Some(chunk) = round.next() {
             match view.chunk_state(chunk) {
                 ChunkState::Unevictable => continue,
                 ChunkState::Dead(head) => return Some(head),
+                ChunkState::Live(head) if owners.skips(chunk, &head, &mut round) => continue,
                 ChunkState::Live(head) => {
                     let place = O::place(view, &head);
                     if place <= state.cutoff && place != LAST {
@@ -192,6 +198,31 @@ impl Round<'_> {
             self.end = self.slab.page(page).fresh;
             self.left = self.end.saturating_sub(self.hand.chunk);
         }
+    }
+}
+
+/// The items whose pieces a search for a victim has met. Each is judged once: the blocks of a collection lie
+/// side by side, and a search that saw nothing else would evict it however much it is used.
+#[derive(Default)]
+pub(super) struct Owners {
+    met: ArrayVec<ItemRef, { SCAN_MAX as usize }>,
+    skips: u32,
+}
+
+impl Owners {
+    /// Whether `chunk` is one more piece of an item that was judged. Then the hand leaps on, further each time.
+    #[inline]
+    pub(super) fn skips(&mut self, chunk: ItemRef, owner: &Head, round: &mut Round<'_>) -> bool {
+        if chunk == owner.item || self.skips == SKIPS_MAX {
+            return false;
+        }
+        if !self.met.contains(&owner.item) {
+            self.met.push(owner.item);
+            return false;
+        }
+        round.advance(round.left.min(self.skips / 8));
+        self.skips += 1;
+        true
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::WRONG_TYPE;
+use super::{KEYS_PER_TURN, WRONG_TYPE};
 use crate::server::core_message::{CoreMessage, WaitMessage, WaitingClient};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
@@ -11,7 +11,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::Function;
 use ringlane_types::data::{DataItem, DataWriter};
 use ringlane_types::key::KeyBuf;
-use ringlane_types::request::Response;
+use ringlane_types::request::{Allowance, Response};
 
 /// What counts the elements that clients wait for: those of a list, and those of a sorted set.
 const COUNTS: [Function; 2] = [Function::LLen, Function::ZCard];
@@ -23,6 +23,8 @@ pub(super) struct Queues {
     by_key: BTreeMap<KeyBuf, [BTreeSet<WaitingClient>; 2]>,
     /// Where databases were stored when the shard was told of these keys.
     databases: DatabaseMap,
+    /// The first key that has not been looked at since they changed places.
+    unseen: Option<KeyBuf>,
 }
 
 impl CoreState {
@@ -34,7 +36,7 @@ impl CoreState {
         key: &KeyBuf,
         mesh: &mut Mesh,
     ) {
-        self.follow_swaps(mesh);
+        self.follow_swaps();
         let queues = self.waits.queues.by_key.entry(key.clone()).or_default();
         queues[usize::from(function.value_type() != ValueType::List)].insert(client);
         // Some may have come since it asked.
@@ -49,11 +51,20 @@ impl CoreState {
         self.tell_next(key, mesh);
     }
 
-    /// The element that a function takes, as the client is told, or nothing. `None` while a transaction has the
-    /// key.
-    pub(super) fn pop(&mut self, key: &KeyBuf, function: Function) -> Option<Option<Vec<u8>>> {
-        let mut element = None;
-        self.engine.run_function(key.get(), function, self.now, |response| {
+    /// Takes an element for client `id` if there is one that it has room for, and returns what its home is told.
+    /// `None` while a transaction has the key.
+    pub(super) fn pop(
+        &mut self,
+        id: u64,
+        key: &KeyBuf,
+        function: Function,
+        allowance: Allowance,
+    ) -> Option<WaitMessage> {
+        let (mut element, mut refusal) = (None, None);
+        self.engine.run_function(key.get(), function, allowance, self.now, |response| {
+            if let Response::OverAllowance { value_bytes: bytes, .. } = *response {
+                refusal = Some(WaitMessage::OverAllowance { id, bytes });
+            }
             let Response::Data(data) = response else {
                 let is_other = matches!(response, Response::WrongType);
                 element = is_other.then(|| WRONG_TYPE.to_vec());
@@ -80,7 +91,7 @@ impl CoreState {
             answer.extend_from_slice(rest.0);
             element = Some(answer);
         })?;
-        Some(element)
+        Some(refusal.unwrap_or(WaitMessage::Popped { id, element }))
     }
 
     /// Tells the one who has waited longest for a key that it has elements, if it has any of the awaited type.
@@ -90,7 +101,7 @@ impl CoreState {
         for (queue, count) in queues.iter_mut().zip(COUNTS).filter(|(queue, _)| !queue.is_empty()) {
             // While a transaction has it, it may get some.
             let mut has_elements = true;
-            self.engine.run_function(key.get(), count, self.now, |response| {
+            self.engine.run_function(key.get(), count, Allowance::FULL, self.now, |response| {
                 let first =
                     if let Response::Data(data) = response { { *data }.next() } else { None };
                 has_elements = matches!(first, Some(DataItem::Integer(1..)));
@@ -106,24 +117,31 @@ impl CoreState {
         }
     }
 
-    /// Tells clients of keys that have got elements.
+    /// Tells clients of keys that have got elements. Returns whether some are left for the next turn.
     #[inline]
-    pub(super) fn tell_of_filled(&mut self, mesh: &mut Mesh) {
-        self.follow_swaps(mesh);
+    pub(super) fn tell_of_filled(&mut self, mesh: &mut Mesh) -> bool {
+        self.follow_swaps();
         while let Some(mut key) = self.engine.shard.take_filled() {
             key.database = self.engine.databases().shown(key.database);
             self.tell_next(&key, mesh);
         }
+        let Queues { by_key, unseen, .. } = &mut self.waits.queues;
+        let Some(first) = unseen.take() else { return false };
+        let mut keys = by_key.range(first..).map(|(key, _)| key.clone());
+        let some: Vec<KeyBuf> = keys.by_ref().take(KEYS_PER_TURN).collect();
+        *unseen = keys.next();
+        some.iter().for_each(|key| self.tell_next(key, mesh));
+        true
     }
 
-    /// Looks at all keys again if databases have changed places: their names stand for other items then.
+    /// Has all keys looked at again if databases have changed places: their names stand for other items then.
     #[inline]
-    fn follow_swaps(&mut self, mesh: &mut Mesh) {
-        if self.waits.queues.databases != *self.engine.databases() {
-            self.waits.queues.databases = *self.engine.databases();
+    fn follow_swaps(&mut self) {
+        let queues = &mut self.waits.queues;
+        if queues.databases != *self.engine.databases() {
+            queues.databases = *self.engine.databases();
+            queues.unseen = queues.by_key.keys().next().cloned();
             self.engine.shard.await_no_elements();
-            let keys: Vec<KeyBuf> = self.waits.queues.by_key.keys().cloned().collect();
-            keys.iter().for_each(|key| self.tell_next(key, mesh));
         }
     }
 }

@@ -1,0 +1,58 @@
+//! How long a slice is, and what is kept from one to the next.
+
+use std::ops::Range;
+
+/// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
+pub(crate) const PASSED_BYTES: usize = 32;
+pub(crate) const SINGLED_BYTES: usize = 512;
+
+/// No error: the slice has ended before the command.
+pub(crate) const PAUSED: &str = "";
+
+/// Elements that a slice looks up, adds or removes, at a few microseconds each. It passes 16 times as many.
+pub(crate) const SLICE_ELEMENTS: usize = 128;
+pub(crate) const SLICE_BYTES: usize = SLICE_ELEMENTS * SINGLED_BYTES;
+
+/// How much of a command is done at a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pace {
+    /// All of it.
+    #[default]
+    Whole,
+    /// All of it if that is about a slice, and else nothing.
+    IfShort,
+    /// A slice.
+    Sliced,
+}
+
+/// How far a command has come.
+#[derive(Debug, Default)]
+pub struct SliceProgress {
+    /// Bytes of the answer when the last slice ended, if the command goes on.
+    pub(crate) paused_at: Option<usize>,
+    /// Where its loop goes on: bytes of arguments that are left, or elements that are done.
+    pub(crate) position: usize,
+    /// What it counts.
+    pub(crate) tally: usize,
+    /// Bytes that it has searched.
+    pub(crate) searched: usize,
+    /// The elements that it has found or drawn.
+    pub(crate) indexes: Vec<usize>,
+    pub(crate) removal: Option<Removal>,
+}
+
+/// What is left to be removed.
+#[derive(Debug)]
+pub(crate) enum Removal {
+    /// These members of a sorted set.
+    Ranks(Range<usize>),
+    /// The elements at [`SliceProgress::indexes`], which ascend.
+    Found,
+}
+
+impl SliceProgress {
+    /// Whether the command has not been finished.
+    pub fn is_paused(&self) -> bool {
+        self.paused_at.is_some()
+    }
+}

@@ -1,0 +1,166 @@
+//! Commands on many elements, a slice at a time.
+//!
+//! A command that runs out of time is simply run again, on a collection that nobody else has touched. It reads its
+//! options anew, and its one loop goes on where [`SliceProgress`] says. What removes elements finds and answers all
+//! of them first; from then on only the removal goes on. Refused: a state machine for each command, which would
+//! hide what the command does.
+
+use std::ops::Range;
+
+use crate::memory::Memory;
+use crate::progress::{
+    PASSED_BYTES, PAUSED, Pace, Removal, SINGLED_BYTES, SLICE_ELEMENTS, SliceProgress,
+};
+use crate::run::{Outcome, Refusal, Run};
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+
+/// So many bytes of an element count as one: copying is cheaper than finding.
+const COPIED_BYTES: usize = 4;
+/// Members of a sorted set that are removed together.
+const RANKS_AT_ONCE: usize = 16;
+
+impl<M: Memory> Run<'_, '_, M> {
+    /// Whether an earlier slice has checked the arguments, and begun the answer.
+    pub(crate) fn is_resumed(&self) -> bool {
+        self.progress.is_paused()
+    }
+
+    /// Drops what the command has answered once more on the way to its loop.
+    fn enter_loop(&mut self) {
+        if let Some(bytes) = self.progress.paused_at {
+            self.answer.0.truncate(bytes);
+        }
+    }
+
+    /// Counts elements that were handled one by one, with so many bytes. True if the slice is over.
+    fn spend(&mut self, elements: usize, bytes: usize) -> bool {
+        self.time_left =
+            self.time_left.saturating_sub(elements * SINGLED_BYTES + bytes / COPIED_BYTES);
+        self.time_left == 0 && self.context.pace == Pace::Sliced
+    }
+
+    /// Pauses before so many elements are handled one by one, unless there is time for all or a slice is wanted.
+    pub(crate) fn expect(&self, elements: usize) -> Outcome {
+        match self.context.pace {
+            Pace::IfShort if elements > SLICE_ELEMENTS => Err(PAUSED),
+            _ => Ok(()),
+        }
+    }
+
+    /// Calls `take`, which takes some arguments, until none are left. Returns how often it has said true.
+    pub(crate) fn for_arguments(
+        &mut self,
+        mut take: impl FnMut(&mut Self) -> Result<bool, Refusal>,
+    ) -> Result<i64, Refusal> {
+        self.enter_loop();
+        if self.is_resumed() {
+            let all = self.arguments.0;
+            self.arguments = Arguments(&all[all.len() - self.progress.position..]);
+        }
+        while !self.arguments.0.is_empty() && self.answer_fits() {
+            let (asked, answered) = (self.arguments.0.len(), self.answer.0.len());
+            self.progress.tally += usize::from(take(self)?);
+            let left = self.arguments.0.len();
+            if self.spend(1, asked - left + self.answer.0.len() - answered) && left > 0 {
+                self.progress.position = left;
+                return Err(PAUSED);
+            }
+        }
+        Ok(self.progress.tally as i64)
+    }
+
+    /// Calls `show` for each of [`SliceProgress::indexes`].
+    pub(crate) fn for_found(&mut self, mut show: impl FnMut(&mut Self, usize)) -> Outcome {
+        self.enter_loop();
+        while let Some(&index) = self.progress.indexes.get(self.progress.position)
+            && self.answer_fits()
+        {
+            let answered = self.answer.0.len();
+            show(self, index);
+            self.progress.position += 1;
+            if self.spend(1, self.answer.0.len() - answered) {
+                return Err(PAUSED);
+            }
+        }
+        Ok(())
+    }
+
+    /// Shows `look` the elements of a range with their indexes, while it says true and the answer fits.
+    pub(crate) fn for_range(
+        &mut self,
+        range: Range<usize>,
+        is_reversed: bool,
+        mut look: impl FnMut(usize, &[u8], &mut DataWriter<'_>, &mut SliceProgress) -> bool,
+    ) -> Outcome {
+        self.enter_loop();
+        if range.is_empty() {
+            return Ok(());
+        }
+        let index = |done| if is_reversed { range.end - 1 - done } else { range.start + done };
+        let Self { collection, memory, context, answer, progress, time_left, .. } = self;
+        let (first, mut outcome) = (index(progress.position), Ok(()));
+        let each = |element: &[u8]| {
+            let goes_on = look(index(progress.position), element, answer, progress);
+            progress.position += 1;
+            if !goes_on || progress.position == range.len() || !context.fits(answer) {
+                return false;
+            }
+            progress.searched += PASSED_BYTES + element.len();
+            *time_left = time_left.saturating_sub(PASSED_BYTES + element.len() / COPIED_BYTES);
+            outcome = context.check_searched(progress.searched).and(if *time_left == 0 {
+                Err(PAUSED)
+            } else {
+                Ok(())
+            });
+            outcome.is_ok()
+        };
+        match is_reversed {
+            true => collection.elements.visit_back(first, &**memory, each),
+            false => collection.elements.visit(first, &**memory, each),
+        }
+        outcome
+    }
+
+    /// Answers with the elements of a range.
+    pub(crate) fn show_range(
+        &mut self,
+        range: Range<usize>,
+        is_reversed: bool,
+        show: impl Fn(&mut DataWriter<'_>, &[u8]),
+    ) -> Outcome {
+        self.for_range(range, is_reversed, |_, element, answer, _| {
+            show(answer, element);
+            true
+        })
+    }
+
+    /// Removes elements, as the last thing that a command does.
+    pub(crate) fn remove(&mut self, mut removal: Removal) -> Outcome {
+        self.expect(match &removal {
+            Removal::Ranks(ranks) => ranks.len(),
+            Removal::Found => self.progress.indexes.len(),
+        })?;
+        loop {
+            let (count, bytes) = (self.collection.count(), self.collection.bytes());
+            match &mut removal {
+                Removal::Ranks(ranks) if ranks.start < ranks.end => {
+                    let end = ranks.end;
+                    ranks.end -= ranks.len().min(RANKS_AT_ONCE);
+                    self.remove_ranks(ranks.end..end);
+                }
+                Removal::Ranks(_) => return Ok(()),
+                Removal::Found => {
+                    let Some(index) = self.progress.indexes.pop() else { return Ok(()) };
+                    self.collection.elements.remove_range(index, 1, self.memory);
+                }
+            }
+            self.has_changed = true;
+            let freed = bytes.saturating_sub(self.collection.bytes());
+            if self.spend(count - self.collection.count(), freed) {
+                self.progress.removal = Some(removal);
+                return Err(PAUSED);
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! A command on a collection that takes several turns.
+//!
+//! Between two slices the collection is an item like any other. The caller keeps other requests away from it, but
+//! it may expire or be evicted. Nobody has seen the slices so far, so the command then begins anew, as if it had
+//! come a moment later.
+
+use std::mem;
+
+use crate::Shard;
+use crate::function::SCRATCH_BYTES_KEPT;
+use ringlane_collections::{Pace, SliceProgress};
+
+/// What is kept of a command between its slices. The default is one that is performed at once, however long it is.
+#[derive(Debug, Default)]
+pub struct LongCall {
+    pub(super) pace: Pace,
+    pub(super) progress: SliceProgress,
+    /// Whether any slice has changed the collection.
+    pub(super) has_changed: bool,
+    /// Whether the last one has left an item.
+    has_item: bool,
+    answer: Vec<u8>,
+}
+
+impl LongCall {
+    /// One that is about to begin in slices.
+    pub fn sliced() -> Self {
+        Self { pace: Pace::Sliced, ..Self::default() }
+    }
+
+    /// Puts what has been answered so far into `answer`.
+    pub(super) fn begin_slice(&mut self, has_item: bool, answer: &mut Vec<u8>) {
+        if self.progress.is_paused() {
+            if has_item == self.has_item {
+                return mem::swap(&mut self.answer, answer);
+            }
+            // At once this time, or it might never end.
+            *self = Self::default();
+        }
+        answer.clear();
+        answer.shrink_to(SCRATCH_BYTES_KEPT);
+    }
+
+    /// Takes `answer` if another slice follows.
+    pub(super) fn end_slice(&mut self, has_item: bool, has_changed: bool, answer: &mut Vec<u8>) {
+        self.has_item = has_item;
+        self.has_changed |= has_changed;
+        if self.progress.is_paused() && self.pace == Pace::Sliced {
+            mem::swap(&mut self.answer, answer);
+        }
+    }
+}
+
+impl Shard {
+    /// From now on, long commands on collections come back undone if they have an allowance, marked with
+    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES).
+    pub fn put_off_long_calls(&mut self) {
+        self.collections.puts_off_long = true;
+    }
+
+    /// Has the next request, a command on a collection, go on with `call`.
+    pub fn lend_call(&mut self, call: LongCall) {
+        assert!(self.collections.lent.replace(call).is_none(), "the last one was taken back");
+    }
+
+    /// The command that was lent, if it is not finished. Then the answer to its request means nothing.
+    pub fn take_unfinished_call(&mut self) -> Option<LongCall> {
+        self.collections.lent.take()
+    }
+}
