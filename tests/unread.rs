@@ -358,6 +358,21 @@ fn whoever_comes_last_is_not_behind_all_who_never_read() {
 }
 
 #[test]
+fn many_who_never_read_the_same_values_do_not_block_long_reads() {
+    let server = Server::start(&["-m", "16", "-t", "1"]);
+    let (mut bystander, value) = (server.connect(), vec![b'v'; 1_000_000]);
+    (0..11).for_each(|key| bystander.store(&format!("big{key}"), &value));
+    let _silent: Vec<Client> = (0..800)
+        .map(|number| {
+            let mut client = narrow(&server);
+            client.send(format!("get big{}\r\n", number % 10).repeat(20).as_bytes());
+            client
+        })
+        .collect();
+    (0..3).for_each(|_| assert!(bystander.fetch("big10").is_some()));
+}
+
+#[test]
 fn whoever_leaves_while_its_value_waits_gives_up_its_place() {
     let server = start(&["-m", "128", "--connection-memory", "8MiB", "-I", "8m"]);
     let idle = server.stat("curr_connections");

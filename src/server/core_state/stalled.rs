@@ -75,26 +75,26 @@ impl CoreState {
             }
             return;
         }
-        let mut pin_shortage = if is_wanted { self.engine.shard.pin_shortage() } else { 0 };
-        let mut stalled = self.look_for_stalled(pin_shortage > 0);
+        let lacks_pins = is_wanted && self.engine.shard.pin_shortage() > 0;
+        let mut stalled = self.look_for_stalled(lacks_pins);
         // All others wait for those that may exceed the share.
         let privileged = self.memory.privileged();
         stalled.sort_unstable_by_key(|&(since, index)| {
             (!privileged.contains(&Some(index)), since, index)
         });
         // Whoever waits does so for at least one of them.
-        let mut shortage = self.memory.shortage().max(usize::from(is_wanted && pin_shortage == 0));
+        let mut shortage = self.memory.shortage().max(usize::from(is_wanted && !lacks_pins));
         let mut closed = 0;
         for (_, index) in stalled {
             let connection = self.connection_at(index);
             let freed = connection.charge.total().min(shortage);
-            let unpinned = connection.bytes_pinned().min(pin_shortage);
-            if freed + unpinned == 0 || closed == CLOSED_MAX {
+            // All of these: a value is unpinned only when the last of its readers has gone.
+            let holds_pins = lacks_pins && connection.bytes_pinned() > 0;
+            if (freed == 0 && !holds_pins) || closed == CLOSED_MAX {
                 continue;
             }
             connection.abort();
             shortage -= freed;
-            pin_shortage -= unpinned;
             closed += 1;
             self.watches.seen.remove(&index);
             self.counters.stalled_kicks += 1;
