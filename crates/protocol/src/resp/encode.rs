@@ -36,6 +36,7 @@ pub fn encode(
     }
     match response {
         Response::Hit(hit) if returns_value(form.command) => bulk(hit, out),
+        Response::Stored { .. } if form.command == RespCommand::Set => out.bytes(b"+OK\r\n"),
         Response::Data(data) => encode_data(form, data, out),
         _ => encode_any(form, response, now, out),
     }
