@@ -2,13 +2,15 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{self, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 
 use log::Level;
 
 use super::node::Node;
+use super::secret_file::{WATCH_PERIOD, stamp};
 use super::users_file::{read_users, verifies};
 use ringlane_types::log_limiter::LogKind;
+use ringlane_types::users::Users;
 
 /// Has the files read again, by threads of their own: a file system can take long to answer, and
 /// whoever delivers signals must hear the next one.
@@ -27,7 +29,7 @@ impl Reloading {
             let (node, verifier) = (node.clone(), node.clone());
             let verify = move || verifier.verify_passwords();
             std::thread::Builder::new().name("passwords".into()).spawn(verify)?;
-            let read = move || requests.iter().for_each(|()| node.reload_users());
+            let read = move || node.follow_users(&requests);
             std::thread::Builder::new().name("users".into()).spawn(read)?;
         }
         if node.tls.is_some() {
@@ -79,12 +81,33 @@ impl Node {
         }
     }
 
-    /// Reads the file of users again. What cannot be used changes nothing.
-    fn reload_users(&self) {
+    /// Reads the file of users when somebody asks for it, or when it has changed and then stayed as it is for a
+    /// while: half a file would close the connections of the other half.
+    fn follow_users(&self, requests: &Receiver<()>) {
+        let Some(file) = &self.config.auth_file else { return };
+        let (mut read, mut seen, mut listed) = (None, stamp(&file.path), file.users.clone());
+        loop {
+            let is_requested = match requests.recv_timeout(WATCH_PERIOD) {
+                Err(RecvTimeoutError::Disconnected) => return,
+                request => request.is_ok(),
+            };
+            let before = std::mem::replace(&mut seen, stamp(&file.path));
+            if is_requested || (seen == before && seen != read) {
+                read = seen;
+                self.reload_users(&mut listed, is_requested);
+            }
+        }
+    }
+
+    /// Reads the file of users again. What cannot be used changes nothing. Nor does a file that has the users it
+    /// `listed` before, unless that `is_requested`: a `touch` must not undo `ACL DELUSER`.
+    fn reload_users(&self, listed: &mut Users, is_requested: bool) {
         let Some(file) = &self.config.auth_file else { return };
         let path = file.path.display();
         match read_users(&file.path) {
+            Ok(users) if users == *listed && !is_requested => {}
             Ok(users) => {
+                listed.clone_from(&users);
                 let count = users.count();
                 // Cores wait for the lock: what takes time, as freeing the old ones does, is done without it.
                 let old = self.logins().map(|mut logins| logins.replace(users));

@@ -12,11 +12,24 @@ use std::io::{self, Read};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::time::Duration;
 
 use zeroize::Zeroizing;
 
 /// Shortest and longest key in bytes.
 const KEY_BYTES: RangeInclusive<usize> = 16..=65_536;
+
+/// Interval at which files are checked for changes.
+pub(super) const WATCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// What differs once a file is written to or replaced: inode, length, and time of the last change.
+pub(super) type Stamp = (u64, u64, i64, i64);
+
+/// The stamp of a file, if it exists.
+pub(super) fn stamp(path: &Path) -> Option<Stamp> {
+    let file = path.metadata().ok()?;
+    Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+}
 
 /// The contents of a file, at most `bytes_max` and one more. They are overwritten when they are dropped.
 ///

@@ -5,11 +5,9 @@
 //! looks at the files every second. Refused: inotify, which misses the exchange of a symbolic link further up the
 //! path, as Kubernetes and certbot do it.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::Duration;
 
+use super::secret_file::{Stamp, WATCH_PERIOD, stamp};
 use crate::config::tls::TlsConfig;
 
 mod acceptor;
@@ -21,9 +19,6 @@ mod tickets;
 use acceptor::Acceptor;
 use certificate::Expiry;
 pub(super) use session::TlsSession;
-
-/// Interval at which the files are checked for changes.
-const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// The TLS state that all cores of a node share.
 pub struct Tls {
@@ -45,9 +40,6 @@ struct State {
 /// Names a request to read the files again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Reload(u64);
-
-/// What differs once a file is written to or replaced: inode, length, and time of the last change.
-type Stamp = (u64, u64, i64, i64);
 
 impl Tls {
     /// Reads and checks the files.
@@ -126,6 +118,5 @@ impl Tls {
 }
 
 fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
-    let stamp = |file: fs::Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
-    config.files().map(|path| fs::metadata(path).ok().map(stamp)).collect()
+    config.files().map(|path| stamp(path)).collect()
 }
