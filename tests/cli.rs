@@ -138,6 +138,7 @@ fn every_invalid_value_ends_with_one_sentence_that_names_it() {
         ("--allow-anonymous -l 203.0.113.77", "203.0.113.77"),
         ("-R 0", "--max-reqs-per-event 0"),
         ("--admin 9000", "--admin 9000"),
+        ("--admin 192.0.2.1:9100", "--allow-anonymous"),
         ("-p 11299 --admin 127.0.0.1:11299", "127.0.0.1:11299"),
         ("--join 127.0.0.2:7000", "--cluster-listen"),
         ("--cluster-listen 7000", "--cluster-listen 7000"),

@@ -53,6 +53,9 @@ pub fn describe(config: &Config) -> String {
     if let Some(count) = config.redis_connections_max {
         line("to the Redis port", format!("at most {count} of them"));
     }
+    if config.per_address.apply() {
+        line("per address", per_address(config));
+    }
     line("connection mem", Size(config.connection_memory_bytes).to_string());
     line("subscriber queue", Size(config.queues.subscriber_bytes_max).to_string());
     line("tracking memory", Size(config.tracking_memory_bytes).to_string());
@@ -61,6 +64,7 @@ pub fn describe(config: &Config) -> String {
     line("users", users.unwrap_or_else(|| "everybody, without a password".into()));
     config.tls.iter().for_each(|tls| describe_tls(tls, &mut line));
     line("busy poll", format!("at most {} µs", config.busy_poll.as_micros()));
+    line("gather", format!("at most {} µs", config.gather.as_micros()));
     line("clients may", allowed(config.permissions));
     if let Some(delimiter) = config.prefix_delimiter {
         line("key prefixes", format!("counted up to {}", char::from(delimiter)));
@@ -182,6 +186,17 @@ fn mebibytes(bytes: u64) -> String {
         .trim_end_matches('.')
         .to_owned()
         + "MiB"
+}
+
+fn per_address(config: &Config) -> String {
+    let limits = config.per_address;
+    let parts = [
+        limits.connections.map(|count| format!("{count} connections")),
+        limits.handshakes.map(|count| format!("{count} handshakes")),
+        limits.requests.map(|count| format!("{count} requests in flight")),
+        limits.memory_bytes.map(|bytes| Size(bytes).to_string()),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -64,6 +64,10 @@ mod tests {
             backlog = 64
             max-connections = 100
             redis-connections = 50
+            address-connections = 20
+            address-handshakes = 10
+            address-requests = 1000
+            address-memory = "16MiB"
             connection-memory = "32MiB"
             subscriber-queue = "1MiB"
             tracking-memory = "1MiB"
@@ -85,6 +89,7 @@ mod tests {
             cores = 2
             cpus = [0, 1]
             busy-poll = 0
+            gather = 100
             memory = "256MiB"
             lock-memory = true
             max-item-size = "512k"

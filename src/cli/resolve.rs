@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use ringlane::config::notifications::Notifications;
 use ringlane::config::tls::TlsConfig;
 use ringlane::config::{
-    CONNECTION_MEMORY_BYTES, CONNECTIONS_MAX, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
-    Config, LogLevel, MEMORY_BYTES, PORT, Permissions, Queues, TRACKING_MEMORY_BYTES, UnixSocket,
-    size::Size,
+    AddressLimits, CONNECTION_MEMORY_BYTES, CONNECTIONS_MAX, CORE_CONNECTION_MEMORY_BYTES,
+    CORE_MEMORY_BYTES_MIN, Config, LogLevel, MEMORY_BYTES, PORT, Permissions, Queues,
+    TRACKING_MEMORY_BYTES, UnixSocket, size::Size,
 };
 use ringlane::server::host::HostFacts;
 use ringlane::server::preflight;
@@ -57,6 +57,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         default_ttl: settings.default_ttl.map(|ttl| ttl.0),
         connections_max: settings.max_connections.map_or(CONNECTIONS_MAX, |count| count.0),
         redis_connections_max: settings.redis_connections.map(|count| count.0),
+        per_address: address_limits(&settings),
         connection_memory_bytes: settings.connection_memory.map_or_else(
             || CONNECTION_MEMORY_BYTES.max(CORE_CONNECTION_MEMORY_BYTES * cpus.len() as u64),
             |size| size.0,
@@ -87,6 +88,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     take_given! { settings => config:
         backlog => backlog;
         busy_poll => busy_poll;
+        gather => gather;
         subscriber_queue => queues.subscriber_bytes_max;
     }
     if settings.max_connections.is_none() {
@@ -96,6 +98,15 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
     notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
     Ok(Resolution { config, notes })
+}
+
+fn address_limits(settings: &Settings) -> AddressLimits {
+    AddressLimits {
+        connections: settings.address_connections.map(|count| count.0),
+        handshakes: settings.address_handshakes.map(|count| count.0),
+        requests: settings.address_requests.map(|count| count.0),
+        memory_bytes: settings.address_memory.map(|size| size.0),
+    }
 }
 
 fn notifications(settings: &Settings) -> Notifications {
@@ -108,17 +119,28 @@ fn notifications(settings: &Settings) -> Notifications {
 
 /// Refuses a node that lets in anybody from the network; if that `is_allowed`, returns a warning.
 fn open_to_all(config: &Config, is_allowed: bool) -> Result<Option<String>, CliError> {
-    let authenticates = config.auth_file.is_some()
-        || config.tls.as_ref().is_some_and(TlsConfig::authenticates_everybody);
-    let exposed = config.listen.iter().find(|address| !address.to_canonical().is_loopback());
-    match exposed.filter(|_| !authenticates) {
-        None => Ok(None),
-        Some(address) if is_allowed => Ok(Some(format!(
-            "anyone who reaches {address} can read and change everything: --auth-file demands a password"
+    let is_exposed = |address: &IpAddr| !address.to_canonical().is_loopback();
+    let is_open = |has_certificates: fn(&TlsConfig) -> bool| {
+        config.auth_file.is_none() && !config.tls.as_ref().is_some_and(has_certificates)
+    };
+    let (address, harm, flag) = if is_open(TlsConfig::authenticates_everybody)
+        && let Some(address) = config.listen.iter().find(|address| is_exposed(address))
+    {
+        (address.to_string(), "read and change everything", "--tls")
+    } else if is_open(TlsConfig::authenticates_operators)
+        && let Some(address) = config.admin.filter(|address| is_exposed(&address.ip()))
+    {
+        (address.to_string(), "read statistics, hot keys and addresses of clients", "--admin-tls")
+    } else {
+        return Ok(None);
+    };
+    match is_allowed {
+        true => Ok(Some(format!(
+            "anyone who reaches {address} can {harm}: --auth-file demands a password"
         ))),
-        Some(address) => Err(CliError(format!(
-            "anyone who reaches {address} could read and change everything: give --auth-file, or --tls \
-             with --tls-ca, or accept that with --allow-anonymous"
+        false => Err(CliError(format!(
+            "anyone who reaches {address} could {harm}: give --auth-file, or {flag} with --tls-ca, or \
+             accept that with --allow-anonymous"
         ))),
     }
 }

@@ -82,6 +82,22 @@ pub struct Settings {
     #[arg(long, value_name = "COUNT", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub redis_connections: Option<PositiveNumber>,
+    /// Connections from one client address [default: no limit]
+    #[arg(long, value_name = "COUNT", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub address_connections: Option<PositiveNumber>,
+    /// Unfinished TLS handshakes and logins from one address [default: no limit]
+    #[arg(long, value_name = "COUNT", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub address_handshakes: Option<PositiveNumber>,
+    /// Requests in flight from one address [default: no limit]
+    #[arg(long, value_name = "COUNT", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub address_requests: Option<PositiveNumber>,
+    /// Connection memory for one address [default: no limit]
+    #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub address_memory: Option<MemorySize>,
     /// Memory for connection buffers [default: 64MiB, or 4MiB per core]
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
@@ -162,6 +178,10 @@ pub struct Settings {
     #[arg(long, value_name = "MICROS", help_heading = CORES)]
     #[serde(deserialize_with = "text")]
     pub busy_poll: Option<Micros>,
+    /// Longest wait for further requests, to answer them together [default: 0]
+    #[arg(long, value_name = "MICROS", help_heading = CORES)]
+    #[serde(deserialize_with = "text")]
+    pub gather: Option<Micros>,
 
     /// Memory for items: 64MiB, 1GiB, or a number of MiB [default: 1GiB, or a quarter of RAM]
     #[arg(short = 'm', long, alias = "memory-limit", value_name = "SIZE", help_heading = ITEMS)]

@@ -11,6 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+mod address_limits;
 pub mod cluster;
 pub mod listener;
 pub mod node_address;
@@ -18,6 +19,7 @@ pub mod notifications;
 pub mod size;
 pub mod tls;
 
+pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
 pub use listener::{ListenerKind, Reach, TransportKind};
 use notifications::Notifications;
@@ -60,6 +62,8 @@ pub const CONNECTION_SLOTS: u32 = 1 << 23;
 
 /// Longest busy-poll, so that a typo does not burn a CPU forever.
 pub const BUSY_POLL_MAX: Duration = Duration::from_millis(10);
+/// Longest wait for further requests.
+pub const GATHER_MAX: Duration = Duration::from_millis(1);
 
 /// The complete configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +105,8 @@ pub struct Config {
     /// How many of them may be to [`Config::redis_port`], so that its clients leave some to others. `None`
     /// is all.
     pub redis_connections_max: Option<u32>,
+    /// What the clients at one address may use.
+    pub per_address: AddressLimits,
     /// Memory in bytes for connection buffers: unsent answers, values in transit from other cores,
     /// values being received for them, buffered input. Each core has an equal share. When it is
     /// used up, long answers wait, long values are refused, and connections that hold some but make
@@ -117,6 +123,9 @@ pub struct Config {
     /// Longest busy-poll of a core after its last work before it sleeps; zero sleeps at once. An
     /// upper bound: a core polls only while requests arrive often enough for it to pay off.
     pub busy_poll: Duration,
+    /// Longest wait of a core with many connections and time to spare for further requests, to answer them
+    /// together; zero answers each at once.
+    pub gather: Duration,
     /// Address that serves statistics and health over HTTP.
     pub admin: Option<SocketAddr>,
     /// Log level.
@@ -263,12 +272,14 @@ impl Default for Config {
             default_ttl: None,
             connections_max: CONNECTIONS_MAX,
             redis_connections_max: None,
+            per_address: AddressLimits::default(),
             connection_memory_bytes: CONNECTION_MEMORY_BYTES,
             tracking_memory_bytes: TRACKING_MEMORY_BYTES,
             idle_timeout: None,
             auth_file: None,
             tls: None,
             busy_poll: Duration::from_micros(50),
+            gather: Duration::ZERO,
             admin: None,
             log: LogLevel::Info,
             verbosity: 0,
@@ -385,6 +396,10 @@ impl Config {
                 Size(least)
             )
         })?;
+        let least = 2 * u64::from(self.item_bytes_max);
+        require(self.per_address.memory_bytes.is_none_or(|bytes| bytes >= least), || {
+            format!("--address-memory must hold two items: give at least {}", Size(least))
+        })?;
         require(self.backlog > 0, || "a backlog of 0 accepts no client: use at least 1".into())?;
         require(self.busy_poll <= BUSY_POLL_MAX, || {
             format!(
@@ -392,6 +407,9 @@ impl Config {
                 self.busy_poll.as_micros(),
                 BUSY_POLL_MAX.as_micros()
             )
+        })?;
+        require(self.gather <= GATHER_MAX, || {
+            format!("--gather delays requests too long: use at most {}", GATHER_MAX.as_micros())
         })?;
         require((1..=Database::COUNT_MAX as u8).contains(&self.databases), || {
             format!(

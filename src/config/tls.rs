@@ -71,6 +71,11 @@ impl TlsConfig {
         self.on_all_ports && self.client_auth.as_ref().is_some_and(|auth| auth.is_required)
     }
 
+    /// The same for the admin port.
+    pub fn authenticates_operators(&self) -> bool {
+        self.on_admin_port && self.client_auth.as_ref().is_some_and(|auth| auth.is_required)
+    }
+
     /// All files that these settings name.
     pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let own = self.certificates.iter().flat_map(|files| [&files.chain, &files.key]);

@@ -29,12 +29,15 @@ use crate::config::Config;
 use crate::stats::health::{self, NodeStatus};
 use crate::stats::{self, Snapshot, Topic, json, prometheus};
 use crate::steering::SteeringRequest;
+use ringlane_protocol::MemcachedCommand;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant as WallTime;
 
+mod login;
 mod steering;
 mod stream;
 
+use login::Visitor;
 use stream::AdminStream;
 
 /// Maximum concurrent connections. A further one replaces the one that has been idle or slow for
@@ -123,7 +126,7 @@ impl Admin {
         let _ = stream.set_nodelay(true);
         let is_encrypted = self.node.config.tls.as_ref().is_some_and(|tls| tls.on_admin_port);
         let tls = self.node.tls.as_ref().filter(|_| is_encrypted).map(Tls::accept);
-        let mut stream = AdminStream { socket: stream, tls };
+        let mut stream = AdminStream { socket: stream, tls, names: Vec::new() };
         self.requests(&mut stream, &socket).await;
         within(PATIENCE, stream.finish()).await;
         // Before the client sees the close: its next connection finds a free place.
@@ -139,9 +142,18 @@ impl Admin {
         {
             // Its reads and writes return at once, and its task ends.
             let _ = SockRef::from(&*served.remove(idle).socket).shutdown(Shutdown::Both);
+            self.mesh.notify();
         }
         served.push(Served { socket, since: Instant::now() });
         assert!(served.len() <= CONNECTIONS_MAX, "{} admin connections", served.len());
+    }
+
+    /// Ends when another connection has taken the place of this one, which may be waiting for its password to be
+    /// verified.
+    async fn replaced(&self, socket: &Rc<OwnedFd>) -> Option<HttpResponse> {
+        let is_it = |served: &Served| Rc::ptr_eq(&served.socket, socket);
+        self.mesh.until(|| !self.served.borrow().iter().any(is_it)).await;
+        None
     }
 
     /// Records that a connection made progress.
@@ -155,13 +167,16 @@ impl Admin {
     /// Answers requests until the client or an error ends the connection.
     async fn requests(&self, stream: &mut AdminStream, socket: &Rc<OwnedFd>) {
         let mut input = Vec::new();
+        let Ok(address) = stream.socket.peer_addr().map(|peer| peer.ip()) else { return };
         let is_local = steering::is_local(&stream.socket);
         loop {
             let (bytes, used, keep_alive) = match read_head(stream, &mut input).await {
                 Ok(None) => return,
                 Ok(Some(request)) => {
                     self.note_progress(socket);
-                    let answer = self.answer(&request, is_local).await;
+                    let visitor = Visitor { address, is_local, names: &stream.names };
+                    let answer = async { Some(self.answer(&request, &visitor).await) };
+                    let Some(answer) = or(answer, self.replaced(socket)).await else { return };
                     let keep_alive = request.keep_alive && !self.node.is_stopping();
                     let bytes = answer.bytes(request.method == Method::Head, keep_alive);
                     (bytes, request.head_bytes, keep_alive)
@@ -179,9 +194,9 @@ impl Admin {
         }
     }
 
-    async fn answer(&self, request: &HttpRequest<'_>, is_local: bool) -> HttpResponse {
+    async fn answer(&self, request: &HttpRequest<'_>, visitor: &Visitor<'_>) -> HttpResponse {
         if let Some(command) = SteeringRequest::parse(request.target) {
-            return self.steer(request, &command, is_local).await;
+            return self.steer(request, &command, visitor).await;
         }
         let page = StatsPage::at(request.path());
         if page.is_none() && request.path() != b"/health" {
@@ -192,7 +207,11 @@ impl Admin {
             let status = HttpStatus::MethodNotAllowed("GET, HEAD");
             return HttpResponse::text(status, "only GET and HEAD are allowed");
         }
-        let Some(page) = page else { return self.health() };
+        let authorized = self.authorize(request, visitor, MemcachedCommand::Stats).await;
+        let Some(page) = page else { return self.health(authorized.is_ok()) };
+        if let Err(refusal) = authorized {
+            return refusal;
+        }
         match self.mesh.collect(page.needs()).await {
             Ok(told) => self.show(told, page),
             Err(core) => {
@@ -202,13 +221,15 @@ impl Admin {
         }
     }
 
-    fn health(&self) -> HttpResponse {
+    /// Load balancers need no password for the status alone.
+    fn health(&self, in_detail: bool) -> HttpResponse {
         let members = self.node.members();
         // Until the governor has told of its cluster, this node belongs to none.
         let members = members.as_deref().cloned().unwrap_or_default();
         let cluster = self.node.config.cluster.as_ref();
         let cluster = cluster.map(|cluster| (&members, cluster.replication));
         let (status, body) = health::report(self.node.is_leaving(), cluster);
+        let body = if in_detail { body } else { status.page() };
         let status = match status {
             NodeStatus::Ok => HttpStatus::Ok,
             _ => HttpStatus::Unavailable,

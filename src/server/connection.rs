@@ -315,7 +315,8 @@ impl Connection {
         let is_recent = now.since(self.last_active) <= timeout;
         let waits = self.owes_answers()
             || self.session.has_transaction()
-            || self.lists.has_place_in_queue();
+            || self.lists.has_place_in_queue()
+            || self.lists.contains(List::Throttled);
         if is_recent || waits || self.session.has_subscribed() {
             return false;
         }

@@ -59,7 +59,7 @@ impl ReplyTo {
 #[derive(Debug)]
 pub enum CoreMessage {
     /// A connection that the sender accepted and hands to the receiver, which has fewer.
-    Connection(OwnedFd, ListenerKind),
+    Connection(OwnedFd, ListenerKind, Option<Box<super::quota::QuotaShare>>),
     /// A query, to be answered by [`CoreMessage::Reply`] with the same number.
     Query(u32, CoreQuery),
     /// The reply to a query of the receiver.

@@ -26,7 +26,7 @@ use super::poll_policy::PollPolicy;
 use super::sampler::Sampler;
 use super::transport::Transport;
 use crate::stats::{ConnectionCounters, ConnectionStats};
-use ringlane_engine::{Engine, Outbox, Session, Stop};
+use ringlane_engine::{Engine, Outbox, Progress, Session, Stop};
 use ringlane_protocol::{Context, Limits};
 use ringlane_pubsub::ChangedKeys;
 use ringlane_types::time::Instant;
@@ -36,6 +36,7 @@ mod blocking;
 mod commands;
 mod layers;
 mod messages;
+mod metering;
 mod notifications;
 mod stalled;
 mod stats;
@@ -48,6 +49,7 @@ use blocking::Waits;
 use commands::{NodeCommands, listings};
 use layers::LayerTurn;
 use messages::Publications;
+use metering::Meters;
 use stalled::Watches;
 use stats::EdgeStats;
 use strangers::Strangers;
@@ -116,6 +118,8 @@ pub(super) struct CoreState {
     waiting: Waiting,
     /// Connections that had to log in.
     strangers: Strangers,
+    /// Connections whose address or user has a quota.
+    meters: Meters,
     /// What the layers of connections share that have one.
     layers: LayerTurn,
     /// The memory account of the connections.
@@ -146,6 +150,7 @@ impl CoreState {
                 (node.config.connection_memory_bytes / node.config.core_count() as u64) as usize,
                 node.config.queues.output_bytes_max as usize,
             ),
+            meters: Meters::new(node.config.per_address),
             node,
             scratch: Rc::new(Bump::new()),
             connections: ConnectionTable::default(),
@@ -342,20 +347,9 @@ impl CoreState {
         loop {
             let context =
                 Context { limits: &limits, now: self.now, hash_secret: &secret, scratch: &scratch };
-            let (token, core, memory) = (connection.token, self.engine.config().core, &self.memory);
-            let Connection { session, out, charge, .. } = connection;
-            assert_item_free(&self.engine, session);
-            let quantum = session.quantum;
-            let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge };
-            let sample = self.sampler.begin(&self.engine.commands, self.now);
-            let noted = self.engine.shard.changes_noted();
-            let fed = self.engine.feed(session, &input[at..], &context, out, &mut outbox);
-            self.engine.sign_changes(session, noted, || outbox.asker(0));
-            if let Some(sample) = sample {
-                sample.end(&mut self.engine.commands);
-            }
+            let fed = self.feed(index, &input[at..], &context, outbound);
+            connection = self.connections.at(index);
             at += fed.consumed;
-            self.turn_left = self.turn_left.saturating_sub(quantum - session.quantum);
             match fed.stop {
                 Stop::QuantumUsed => {
                     self.yield_turn(index);
@@ -384,9 +378,7 @@ impl CoreState {
                     return at;
                 }
                 Stop::LacksMemory(bytes) => {
-                    let has_found = self.find_upload_memory(index, bytes, outbound);
-                    connection = self.connections.at(index);
-                    if !has_found {
+                    if !self.find_upload_memory(index, bytes, outbound) {
                         return at;
                     }
                 }
@@ -404,6 +396,46 @@ impl CoreState {
                 }
             }
         }
+    }
+
+    /// Has the engine take from `input` until something stops it, and accounts for that.
+    #[inline]
+    fn feed<'b>(
+        &mut self,
+        index: u32,
+        input: &'b [u8],
+        context: &Context<'b>,
+        outbound: &mut Outbound<'_>,
+    ) -> Progress<'b> {
+        let connection = self.connections.at(index);
+        let is_metered = connection.lists.contains(List::Metered);
+        // A transaction that has begun ends whatever the quota says, but nothing follows it unchecked.
+        let shown = if is_metered && connection.session.has_transaction() { &[] } else { input };
+        if is_metered {
+            self.meters.before_feed(connection, self.engine.traffic.of_users, self.now);
+        }
+        let (token, core, memory) = (connection.token, self.engine.config().core, &self.memory);
+        let Connection { session, out, charge, .. } = connection;
+        assert_item_free(&self.engine, session);
+        let quantum = session.quantum;
+        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge };
+        let sample = self.sampler.begin(&self.engine.commands, self.now);
+        let noted = self.engine.shard.changes_noted();
+        let mut fed = self.engine.feed(session, shown, context, out, &mut outbox);
+        self.engine.sign_changes(session, noted, || outbox.asker(0));
+        if let Some(sample) = sample {
+            sample.end(&mut self.engine.commands);
+        }
+        self.turn_left = self.turn_left.saturating_sub(quantum - session.quantum);
+        if is_metered {
+            if matches!(fed.stop, Stop::NeedInput) && shown.len() < input.len() {
+                fed.stop = Stop::QuantumUsed;
+            }
+            let requests = self.engine.traffic.of_users;
+            let waits = self.meters.after_feed(connection, &mut fed.stop, requests, self.now);
+            self.counters.quota_waits += u64::from(waits);
+        }
+        fed
     }
 
     /// Lists a connection whose oldest request was deferred, or waits for memory or a transaction: no other
@@ -467,6 +499,7 @@ impl CoreState {
         self.memory.settle(index, &mut charge, Holding::default());
         let core = self.engine.config().core as usize;
         self.node.cores[core].connections.fetch_sub(1, Ordering::Relaxed);
+        self.meters.remove(index);
         self.node.dismiss(connection.listener);
     }
 }

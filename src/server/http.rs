@@ -5,6 +5,9 @@
 
 use std::fmt::Write;
 
+use base64ct::{Base64, Encoding};
+use zeroize::Zeroizing;
+
 /// Longest head of a request in bytes; a longer one is answered 431.
 pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
 
@@ -18,6 +21,8 @@ pub(super) enum HttpStatus {
     Ok,
     /// 400: this is not HTTP/1.
     BadRequest,
+    /// 401: the client has to log in.
+    Unauthorized,
     /// 403: not for this client.
     Forbidden,
     /// 404: no such page.
@@ -39,6 +44,7 @@ impl HttpStatus {
         match self {
             HttpStatus::Ok => "200 OK",
             HttpStatus::BadRequest => "400 Bad Request",
+            HttpStatus::Unauthorized => "401 Unauthorized",
             HttpStatus::Forbidden => "403 Forbidden",
             HttpStatus::NotFound => "404 Not Found",
             HttpStatus::MethodNotAllowed(_) => "405 Method Not Allowed",
@@ -84,6 +90,16 @@ impl<'b> HttpRequest<'b> {
     /// The path, without a query.
     pub(super) fn path(&self) -> &'b [u8] {
         self.target.split(|&byte| byte == b'?').next().unwrap_or(self.target)
+    }
+
+    /// `USER:PASSWORD`, as the scheme Basic (RFC 7617) encodes it or as a Bearer token (RFC 6750).
+    pub(super) fn login(&self) -> Option<Zeroizing<Vec<u8>>> {
+        let (scheme, token) = std::str::from_utf8(self.authorization?).ok()?.split_once(' ')?;
+        match scheme.to_ascii_lowercase().as_str() {
+            "basic" => Base64::decode_vec(token.trim_start()).ok().map(Zeroizing::new),
+            "bearer" => Some(Zeroizing::new(token.trim_start().into())),
+            _ => None,
+        }
     }
 }
 
@@ -210,6 +226,9 @@ impl HttpResponse {
         .expect("a string takes everything");
         if let HttpStatus::MethodNotAllowed(allowed) = status {
             write!(text, "Allow: {allowed}\r\n").expect("a string takes everything");
+        }
+        if *status == HttpStatus::Unauthorized {
+            text.push_str("WWW-Authenticate: Basic realm=\"ringlane\", charset=\"UTF-8\"\r\n");
         }
         text.push_str("\r\n");
         if !head_only {

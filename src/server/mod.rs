@@ -33,6 +33,7 @@ mod control_mesh;
 pub mod core_message;
 mod core_state;
 pub mod doorbell;
+mod gathering;
 mod glommio_fd;
 pub mod host;
 mod http;
@@ -52,6 +53,7 @@ mod poll_policy;
 mod prefault;
 pub mod preflight;
 mod process;
+pub mod quota;
 mod reloading;
 mod sampler;
 #[cfg(test)]

@@ -5,14 +5,15 @@
 
 use std::fmt;
 use std::hash::Hash;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use super::audit::AuditLog;
+use super::audit::{AuditEvent, AuditLog};
 use super::clock::Clock;
 use super::doorbell::Doorbell;
+use super::quota::Quotas;
 use super::tls::Tls;
 use crate::config::{Config, ListenerKind, LogLevel};
 use crate::stats::ClusterView;
@@ -23,7 +24,7 @@ use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_types::key_event::KeyspaceEvents;
 use ringlane_types::log_limiter::{LogKind, LogLimiter};
 use ringlane_types::time::Instant;
-use ringlane_types::users::Logins;
+use ringlane_types::users::{LoginRefusal, Logins};
 
 /// A node's shared state.
 pub struct Node {
@@ -43,6 +44,8 @@ pub struct Node {
     pub connections: AtomicU32,
     /// Those of them that are to the Redis port, if these have a limit.
     redis_connections: AtomicU32,
+    /// What addresses and users with limits have in use.
+    pub(super) quotas: Quotas,
     knobs: Mutex<MemcachedKnobs>,
     log_limiter: Mutex<LogLimiter>,
     /// Who may log in; `None` if nobody has to.
@@ -99,6 +102,7 @@ impl Node {
             cores,
             connections: AtomicU32::new(0),
             redis_connections: AtomicU32::new(0),
+            quotas: Quotas::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),
@@ -210,6 +214,26 @@ impl Node {
     /// The latest refusals of logins and commands.
     pub(super) fn audit(&self) -> MutexGuard<'_, AuditLog> {
         self.audit.lock().expect("a panic ends the process")
+    }
+
+    /// Logs and audits a login that was refused; `source` is `None` for the unix socket.
+    pub(super) fn note_refused_login(
+        &self,
+        name: &[u8],
+        source: Option<IpAddr>,
+        why: LoginRefusal,
+    ) {
+        // Only the name of a user is kept: somebody may have put the password in its place.
+        let is_known = self.logins().is_some_and(|it| it.users().named(name).is_some());
+        let user = if is_known { name.into() } else { Box::default() };
+        self.audit().note(
+            AuditEvent { reason: "auth", command: "AUTH", user },
+            1,
+            self.clock.now(),
+        );
+        let whence = source.map_or("the unix socket".to_owned(), |source| source.to_string());
+        let line = format_args!("refused a login from {whence}: {}", why.sentence());
+        self.log(log::Level::Warn, LogKind::Login, source, line);
     }
 
     /// When the first of its TLS certificates expires, in Unix seconds.

@@ -37,6 +37,11 @@ impl PollPolicy {
         self.activity.is_low() && self.hit_rate.is_high()
     }
 
+    /// How many connections were active in the last whole millisecond.
+    pub(super) fn active_connections(&self, now: Instant) -> u32 {
+        if now == self.activity.since { self.activity.last } else { 0 }
+    }
+
     /// Records how long the core polled, and whether something arrived.
     pub(super) fn note_polled(&mut self, time: Duration, met: bool) {
         self.polled += time;
@@ -70,7 +75,8 @@ struct Activity {
 impl Activity {
     fn note(&mut self, connection: &mut Connection, now: Instant) {
         if now != self.since {
-            self.last = self.current;
+            let is_next = now.since(self.since) <= Duration::from_millis(1);
+            self.last = if is_next { self.current } else { 0 };
             self.current = 0;
             self.since = now;
         }

@@ -44,7 +44,8 @@ pub fn read_users(path: &Path) -> Result<Users, String> {
     }
 }
 
-fn parse_toml(bytes: &[u8]) -> Result<Users, String> {
+/// The users in the contents of a TOML file.
+pub(crate) fn parse_toml(bytes: &[u8]) -> Result<Users, String> {
     const FORM: &str = "write [users.NAME], then passwords = [\"HASH\"] and rules = \"RULES\"";
     // Not the parser's own message, which may quote a password.
     let file: File = toml::from_slice(bytes).map_err(|error| {

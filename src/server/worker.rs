@@ -18,6 +18,7 @@ use super::cluster::core::CoreCluster;
 use super::connection::{Connection, Life, Receive};
 use super::core_message::CoreMessage;
 use super::core_state::CoreState;
+use super::gathering::{Effort, Gathering};
 use super::links::LinkTable;
 use super::listener::Listener;
 use super::mesh::Mesh;
@@ -25,6 +26,7 @@ use super::net_ring::{NetEvent, NetRing, Received, Token, WaitLimit};
 use super::node::Node;
 use super::outbound::Outbound;
 use super::prefault::Prefaulter;
+use super::quota::QuotaShare;
 use super::sending::Sending;
 use crate::config::{ListenerKind, Reach};
 use ringlane_engine::Engine;
@@ -66,6 +68,7 @@ pub(super) struct Worker {
     /// Bytes that this turn has received into buffers.
     input_bytes: usize,
     sending: Sending,
+    gathering: Gathering,
     doorbell: usize,
     heartbeat_armed: bool,
     /// When the executor last had its turn.
@@ -106,6 +109,8 @@ impl Worker {
         let WorkerParts { net, mesh, engine, node, listeners, prefaulter } = parts;
         let doorbell = engine.config().core as usize;
         let cluster = CoreCluster::new(doorbell as u16, &node).map(Box::new);
+        let gathering =
+            Gathering::new(if cluster.is_some() { Duration::ZERO } else { node.config.gather });
         let core = CoreState::new(engine, node, &listeners);
         Self {
             net,
@@ -116,6 +121,7 @@ impl Worker {
             events: Vec::with_capacity(256),
             input_bytes: 0,
             sending: Sending::default(),
+            gathering,
             doorbell,
             heartbeat_armed: false,
             executor_yield_due: false,
@@ -212,10 +218,7 @@ impl Worker {
         while let Some(ring) = self.mesh.next_sleeper() {
             self.net.wake(ring);
         }
-        if self.core.node.config.auth_file.is_some() {
-            self.core.look_at_strangers();
-            self.core.audit_denials();
-        }
+        self.police();
         self.sending.send(&mut self.core, &mut self.net);
         if let Some(cluster) = &mut self.cluster {
             cluster.links.set_forward_room(self.core.engine.forward_room());
@@ -230,6 +233,17 @@ impl Worker {
             (true, _) => TurnOutcome::Busy,
             (false, true) => TurnOutcome::Worked,
             (false, false) => TurnOutcome::Idle,
+        }
+    }
+
+    /// Holds the clients that were active in this turn to their limits, before their answers leave.
+    fn police(&mut self) {
+        if self.core.node.config.auth_file.is_some() {
+            self.core.look_at_strangers();
+            self.core.audit_denials();
+        }
+        if self.core.has_meters() {
+            self.core.settle_meters();
         }
     }
 
@@ -297,38 +311,43 @@ impl Worker {
                 }
             }
             NetEvent::Woken => {}
-            NetEvent::Heartbeat => {
-                self.heartbeat_armed = false;
-                self.executor_yield_due = true;
-                self.core.close_idle();
-                self.core.find_ended_waits();
-                self.core.close_strangers();
-                self.core.answer_reloads();
-                self.core.close_stalled();
-                let core = &mut self.core;
-                let missed = core.unchecked.missed_ends(&mut core.connections, core.now);
-                missed.cancelled.into_iter().for_each(|token| self.net.cancel_receive(token));
-                for token in missed.gone {
-                    core.connections.at(token.index).abort();
-                    core.mark_dirty(token.index);
-                }
-                if self.core.memory.has_ebbed(self.core.now) || self.core.engine.pubsub.has_ebbed()
-                {
-                    self.core.spare_outputs.truncate(OUTPUT_BUFFERS_KEPT_LONG);
-                    self.prefaulter.trim_heap();
-                }
-                self.acceptors.resume(&mut self.net, self.core.now);
-                if self.doorbell == 0 {
-                    self.core.node.log_withheld();
-                }
-                let core = &mut self.core;
-                core.edge_stats.stale_completions = self.net.stale_completions();
-                self.prefaulter.trim(core.engine.shard.untouched_mut(), core.now);
-                if let Some(cluster) = &mut self.cluster {
-                    cluster.look_at_links(&mut self.core);
-                }
-            }
+            NetEvent::Heartbeat => self.heartbeat(),
         }
+    }
+
+    /// Does what is due a few times a second.
+    fn heartbeat(&mut self) {
+        self.heartbeat_armed = false;
+        self.executor_yield_due = true;
+        self.core.close_idle();
+        self.core.find_ended_waits();
+        self.core.close_strangers();
+        self.core.answer_reloads();
+        self.core.close_stalled();
+        let core = &mut self.core;
+        let missed = core.unchecked.missed_ends(&mut core.connections, core.now);
+        missed.cancelled.into_iter().for_each(|token| self.net.cancel_receive(token));
+        for token in missed.gone {
+            core.connections.at(token.index).abort();
+            core.mark_dirty(token.index);
+        }
+        if self.core.memory.has_ebbed(self.core.now) || self.core.engine.pubsub.has_ebbed() {
+            self.core.spare_outputs.truncate(OUTPUT_BUFFERS_KEPT_LONG);
+            self.prefaulter.trim_heap();
+        }
+        self.acceptors.resume(&mut self.net, self.core.now);
+        if self.doorbell == 0 {
+            self.core.node.log_withheld();
+        }
+        let core = &mut self.core;
+        core.edge_stats.stale_completions = self.net.stale_completions();
+        self.prefaulter.trim(core.engine.shard.untouched_mut(), core.now);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.look_at_links(&mut self.core);
+        }
+        let CoreState { now, poll_policy, engine, .. } = &self.core;
+        let shared_requests = engine.traffic.forwarded + engine.traffic.served;
+        self.gathering.review(Effort { at: *now, busy: poll_policy.busy(), shared_requests });
     }
 
     fn received(&mut self, token: Token, buffer: Received, ended: bool) {
@@ -398,11 +417,11 @@ impl Worker {
     fn accepted(&mut self, listener: u32, socket: OwnedFd) {
         let (reach, kind) = self.acceptors.offer(listener);
         let node = self.core.node.clone();
-        if !node.admit(kind) {
+        let admitted = self.core.admit_address(&socket, kind).ok();
+        let Some(share) = admitted.filter(|_| node.admit(kind)) else {
             self.core.counters.rejected_connections += 1;
-            super::listener::refuse(&socket, kind);
-            return;
-        }
+            return super::listener::refuse(&socket, kind);
+        };
         self.core.counters.total_connections += 1;
         let here = self.doorbell;
         let core = match reach {
@@ -411,13 +430,13 @@ impl Worker {
         };
         node.cores[core].connections.fetch_add(1, Ordering::Relaxed);
         if core == here {
-            self.open(socket, kind);
+            self.open(socket, kind, share);
         } else {
-            self.mesh.send(core as u32, CoreMessage::Connection(socket, kind));
+            self.mesh.send(core as u32, CoreMessage::Connection(socket, kind, share));
         }
     }
 
-    fn open(&mut self, socket: OwnedFd, kind: ListenerKind) {
+    fn open(&mut self, socket: OwnedFd, kind: ListenerKind, share: Option<Box<QuotaShare>>) {
         let CoreState { connections, memory, now, node, .. } = &mut self.core;
         let tls = node.tls.as_ref();
         let connection = connections
@@ -426,6 +445,9 @@ impl Worker {
         let token = connection.token;
         if connection.is_stranger() {
             self.core.note_stranger(token);
+        }
+        if let Some(share) = share {
+            self.core.meter_address(token.index, *share);
         }
     }
 
@@ -449,7 +471,7 @@ impl Worker {
 
     fn message(&mut self, from: u32, message: CoreMessage) {
         match message {
-            CoreMessage::Connection(socket, kind) => self.open(socket, kind),
+            CoreMessage::Connection(socket, kind, share) => self.open(socket, kind, share),
             CoreMessage::Query(number, query) => {
                 let reply = self.core.answer_query(query);
                 self.mesh.send(from, CoreMessage::Reply(number, reply));
@@ -488,6 +510,9 @@ impl Worker {
             }
             return;
         }
+        if let Some(time) = self.core.throttled_for() {
+            return self.sleep(WaitLimit::Until(time));
+        }
         let limit = self.core.node.config.busy_poll;
         if !limit.is_zero()
             && self.core.poll_policy.may_poll()
@@ -503,7 +528,8 @@ impl Worker {
             return;
         }
         let since = std::time::Instant::now();
-        self.sleep(WaitLimit::Endless);
+        let active = self.core.poll_policy.active_connections(self.core.now);
+        self.sleep(self.gathering.wait_limit(active));
         self.core.poll_policy.note_slept(since.elapsed(), limit);
     }
 

@@ -25,6 +25,8 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         figure("stalled_kicks", core.connections.stalled_kicks.into());
         figure("uploads_refused", core.connections.uploads_refused.into());
         figure("strangers_closed", core.connections.strangers_closed.into());
+        figure("quota_refusals", core.connections.quota_refusals.into());
+        figure("quota_waits", core.connections.quota_waits.into());
         figure("requests", requests.into());
         figure("forwarded", core.forwarded_requests.into());
         figure("served", core.served_requests.into());

@@ -23,6 +23,11 @@ pub enum NodeStatus {
 }
 
 impl NodeStatus {
+    /// A page that says nothing else.
+    pub fn page(self) -> String {
+        format!("{{\"status\":\"{}\"}}\n", self.name())
+    }
+
     fn name(self) -> &'static str {
         match self {
             NodeStatus::Ok => "ok",

@@ -73,6 +73,10 @@ counters! {
         auth_errors,
         /// Requests refused because their user lacked a right.
         access_denials,
+        /// Connections and logins that were refused, or closed, for the quota of their address or user.
+        quota_refusals,
+        /// Times that a connection had to wait because its user was above its rate.
+        quota_waits,
         /// Connections closed because they had not finished their handshake and logged in in time, had to make
         /// room for others, or left too many answers unread.
         strangers_closed,

@@ -71,6 +71,8 @@ impl Engine {
     ) {
         // Also of one that has logged out by the step behind this batch.
         let Some(user) = &session.user else { return };
+        let is_command = !matches!(beyond, None | Some(Step::Incomplete));
+        self.traffic.of_users += batch.len() as u64 + u64::from(is_command);
         let Some(rights) = user.limited_rights() else { return };
         let last = beyond.as_mut().and_then(|step| self.check_step(rights, step).err());
         if last.is_none()

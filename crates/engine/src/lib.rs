@@ -250,6 +250,8 @@ pub struct Traffic {
     pub forwarded: u64,
     /// Answered for other cores.
     pub served: u64,
+    /// Of clients that have logged in, with refused ones and commands without a key.
+    pub of_users: u64,
 }
 
 /// One core's shard, and the routing of its connections' requests to it and the other cores.

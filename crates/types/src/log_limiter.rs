@@ -60,11 +60,13 @@ pub enum LogKind {
     Handshake,
     /// The TLS files were read again.
     Certificates,
+    /// An address has exceeded its quota.
+    Quota,
 }
 
 impl LogKind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [LogKind; 16] = [
+    pub const ALL: [LogKind; 17] = [
         LogKind::Refused,
         LogKind::RefusedBy,
         LogKind::Members,
@@ -81,6 +83,7 @@ impl LogKind {
         LogKind::Users,
         LogKind::Handshake,
         LogKind::Certificates,
+        LogKind::Quota,
     ];
 
     /// The subject of the lines, for the line that counts them.
@@ -102,6 +105,7 @@ impl LogKind {
             LogKind::Users => "changed users",
             LogKind::Handshake => "failed TLS handshakes",
             LogKind::Certificates => "reloaded certificates",
+            LogKind::Quota => "exceeded quotas",
         }
     }
 }

@@ -326,7 +326,9 @@ impl Users {
 mod logins;
 mod rights;
 
-pub use logins::{LoginRefusal, Logins, Verification, WRONG_LOGINS_MAX, WRONG_LOGINS_SPAN};
+pub use logins::{
+    LoginRefusal, Logins, Verification, WRONG_LOGINS_MAX, WRONG_LOGINS_SPAN, network,
+};
 pub use rights::{Denial, KeyUse, Rights};
 
 #[cfg(test)]

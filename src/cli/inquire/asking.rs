@@ -48,8 +48,7 @@ impl Port<'_> {
 
     /// Gives an admin port a command; what came of it. `proof` shows that the operator has the cluster's key.
     pub(super) fn command(self, target: &str, proof: Option<String>) -> Result<String, CliError> {
-        let field = proof.map(|proof| format!("Authorization: {proof}\r\n")).unwrap_or_default();
-        let answer = request(self, "POST", target, &field);
+        let answer = request(self, "POST", target, proof);
         match answer.map_err(|error| self.complaint(&error))? {
             (200, text) => Ok(text),
             (403 | 409, text) => Err(CliError(text.trim_end().into())),
@@ -75,6 +74,9 @@ impl Port<'_> {
                         format!("is not the admin port of a Ringlane node, {OR_TLS}")
                     }
                 }
+            }
+            ErrorKind::PermissionDenied if matches!(self, Port::Admin(..)) => {
+                "wants a valid login: give a file with USER:PASSWORD as --login-file".into()
             }
             ErrorKind::PermissionDenied => {
                 "lets in only clients that log in: ask the node's admin port with --admin".into()
@@ -106,22 +108,33 @@ fn stats_of_client_port(port: Port<'_>, topic: &str) -> io::Result<Vec<String>> 
 }
 
 fn stats_of_admin_port(port: Port<'_>, topic: &str) -> io::Result<Vec<String>> {
-    match request(port, "GET", &format!("/stats/{topic}"), "")? {
+    match request(port, "GET", &format!("/stats/{topic}"), None)? {
         (200, text) => Ok(text.lines().map(str::to_owned).collect()),
-        (503, text) => Err(io::Error::other(text.trim_end().to_owned())),
+        (403 | 503, text) => Err(io::Error::other(text.trim_end().to_owned())),
         _ => Err(ErrorKind::InvalidData.into()),
     }
 }
 
-/// Sends one request with further header `fields` to an admin port; status and body of the answer.
-fn request(port: Port<'_>, method: &str, target: &str, fields: &str) -> io::Result<(u16, String)> {
+/// Sends one request to an admin port, with a `proof` or else the login; status and body of the answer.
+fn request(
+    port: Port<'_>,
+    method: &str,
+    target: &str,
+    proof: Option<String>,
+) -> io::Result<(u16, String)> {
+    let (Port::Client(_, dialling) | Port::Admin(_, dialling)) = port;
+    let authorization = proof.or(dialling.authorization()?);
+    let fields = authorization.map(|it| format!("Authorization: {it}\r\n")).unwrap_or_default();
     let mut socket = port.connect()?;
     let head =
         format!("{method} {target} HTTP/1.1\r\nHost: {port}\r\n{fields}Connection: close\r\n\r\n");
     socket.write_all(head.as_bytes())?;
     let mut answer = String::new();
     socket.take(ANSWER_BYTES_MAX).read_to_string(&mut answer)?;
-    parse_answer(&answer).ok_or_else(|| ErrorKind::InvalidData.into())
+    match parse_answer(&answer).ok_or(ErrorKind::InvalidData)? {
+        (401, _) => Err(ErrorKind::PermissionDenied.into()),
+        answer => Ok(answer),
+    }
 }
 
 /// Status and body of a whole HTTP answer.

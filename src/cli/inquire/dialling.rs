@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64ct::{Base64, Encoding};
 use clap::Args;
 use ringlane::config::tls::CertificateFiles;
+use ringlane::server::secret_file;
 use ringlane::server::tls::pem_files;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::ServerName;
@@ -16,6 +18,9 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 /// Longest wait for an answer; a healthy node answers within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Longest file with a login in bytes.
+const LOGIN_BYTES_MAX: usize = 2048;
 
 /// A connection.
 pub(super) trait Stream: Read + Write {}
@@ -33,9 +38,21 @@ pub(super) struct Dialling {
     /// PEM file with its private key [default: the certificate's file]
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
+    /// File with a line USER:PASSWORD, for the admin port of a node with users
+    #[arg(long, value_name = "FILE")]
+    login_file: Option<PathBuf>,
 }
 
 impl Dialling {
+    /// What logs in at an admin port, if a login was given.
+    pub(super) fn authorization(&self) -> io::Result<Option<String>> {
+        let Some(path) = &self.login_file else { return Ok(None) };
+        let unusable = |why| io::Error::other(format!("--login-file {} {why}", path.display()));
+        let login = secret_file::read(path, LOGIN_BYTES_MAX).map_err(unusable)?;
+        let line = login.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
+        Ok(Some(format!("Basic {}", Base64::encode_string(line))))
+    }
+
     /// Connects to `HOST:PORT`. With TLS the node's certificate must be valid for that host.
     pub(super) fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         let unresolved = || io::Error::other("the name has no address");

@@ -2,15 +2,18 @@
 //!
 //! Where there is one, a command must prove that its sender has it ([`SteeringRequest::verified`]), even on this
 //! machine, which may have other users. Otherwise anyone may join the cluster, and commands come from this
-//! machine. Web pages may give none, since browsers send requests wherever a page wants.
+//! machine, and from a user who may shut the node down.
+//! Web pages may give none, since browsers send requests wherever a page wants.
 
 use std::net::IpAddr;
 
 use glommio::net::TcpStream;
 
 use super::Admin;
+use super::login::Visitor;
 use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use crate::steering::SteeringRequest;
+use ringlane_protocol::MemcachedCommand;
 
 impl Admin {
     /// Obeys a command, or says why not.
@@ -18,14 +21,20 @@ impl Admin {
         &self,
         request: &HttpRequest<'_>,
         command: &SteeringRequest,
-        is_local: bool,
+        visitor: &Visitor<'_>,
     ) -> HttpResponse {
         if request.method != Method::Post {
             let status = HttpStatus::MethodNotAllowed("POST");
             return HttpResponse::text(status, "commands are given with POST");
         }
-        if let Err(reason) = self.check_operator(request, command, is_local) {
+        if let Err(reason) = self.check_operator(request, command, visitor.is_local) {
             return HttpResponse::text(HttpStatus::Forbidden, reason);
+        }
+        let is_proved = self.node.config.cluster.as_ref().is_some_and(|it| it.key.is_some());
+        if !is_proved
+            && let Err(refusal) = self.authorize(request, visitor, MemcachedCommand::Shutdown).await
+        {
+            return refusal;
         }
         let Some(driver) = self.cluster.get() else {
             return HttpResponse::text(HttpStatus::Conflict, "this node has no cluster");

@@ -6,13 +6,15 @@ use std::net::Shutdown;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use glommio::net::TcpStream;
 
-use crate::server::layer::{Layer, ReceiveOutcome, Steps};
+use crate::server::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
 use crate::server::tls::TlsSession;
 
 /// A socket, and its TLS session if the port is encrypted.
 pub(super) struct AdminStream {
     pub(super) socket: TcpStream,
     pub(super) tls: Option<TlsSession>,
+    /// The names that the client's certificate proves.
+    pub(super) names: Vec<String>,
 }
 
 impl AdminStream {
@@ -27,6 +29,9 @@ impl AdminStream {
         let mut outcome = tls.receive(&buffer[..bytes], input, &mut Steps::of_a_turn());
         while outcome == ReceiveOutcome::Postponed {
             outcome = tls.receive(b"", input, &mut Steps::of_a_turn());
+        }
+        if let Some(LayerEvent::Established(established)) = tls.take_event() {
+            self.names = established.user_names;
         }
         self.send(b"").await?;
         // This executor also gossips.

@@ -62,7 +62,8 @@ impl Connection {
         let stalled = self.is_stalled()
             && (self.pending.len() > pending_bytes_max || is_new_stranger)
             || self.lists.has_place_in_queue()
-            || self.lists.contains(List::AwaitingStep);
+            || self.lists.contains(List::AwaitingStep)
+            || self.lists.contains(List::Throttled);
         let fills = self.may_fill(FILLED_BYTES);
         if self.receive.uses_buffers() {
             let unfit = stalled || fills || (self.paced > 0 && self.receive == Receive::Armed);

@@ -166,6 +166,10 @@ pub(crate) enum List {
     LoggedOut = 512,
     /// Waits for an element, perhaps forever.
     Blocked = 1024,
+    /// Its address or its user has a quota.
+    Metered = 2048,
+    /// Waits because its user is above its rate.
+    Throttled = 4096,
 }
 
 /// The lists on which a connection is.

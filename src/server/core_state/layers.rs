@@ -84,6 +84,9 @@ impl CoreState {
         self.counters.tls_resumptions += u64::from(established.is_resumed);
         let user = |name: &String| self.node.logins()?.users().named(name.as_bytes()).cloned();
         if let Some(user) = established.user_names.iter().find_map(user) {
+            if self.meter_user(index, &user).is_err() {
+                return self.connections.at(index).life.advance(Life::Draining);
+            }
             let connection = self.connections.at(index);
             connection.session.begin_as(user, connection.listener.protocols);
         }

@@ -158,8 +158,9 @@ fn progress(connection: &Connection) -> Option<Progress> {
     let is_incomplete = !connection.pending.is_empty()
         || connection.session.transaction_bytes() > 0
         || connection.transport.unread_bytes() > 0;
-    let receives =
-        connection.session.is_receiving_value() || (is_incomplete && !connection.is_stalled());
+    // Whoever sends faster than its rate allows has chosen to wait.
+    let is_free = !connection.is_stalled() || connection.lists.contains(List::Throttled);
+    let receives = connection.session.is_receiving_value() || (is_incomplete && is_free);
     let waits_for_us = connection.lists.contains(List::AwaitingUploadRoom);
     if waits_for_us || connection.is_aborted() || !(connection.out.is_sending() || receives) {
         return None;

@@ -24,14 +24,28 @@ const ANSWER_BYTES_MAX: usize = UNCOUNTED_BYTES;
 /// The connections of a core that had to log in, with the time since when, in that order. Some have done it,
 /// or are closed.
 #[derive(Default)]
-pub(super) struct Strangers(VecDeque<(Token, Instant)>);
+pub(super) struct Strangers {
+    queue: VecDeque<(Token, Instant)>,
+    /// Entries added since those were last removed.
+    added: usize,
+}
 
 impl CoreState {
     /// Notes a connection that has to log in from now on. When there are too many, the oldest one that has not is
     /// closed.
     pub(in crate::server) fn note_stranger(&mut self, token: Token) {
-        self.strangers.0.push_back((token, self.now));
-        if self.strangers.0.len() > self.node.config.strangers_max() {
+        let (Strangers { queue, added }, max) =
+            (&mut self.strangers, self.node.config.strangers_max());
+        queue.push_back((token, self.now));
+        *added += 1;
+        // Not for each new one: if the queue is full again so soon, nearly all in it are strangers.
+        if queue.len() > max && *added > max / 16 {
+            queue.retain(|(token, _)| {
+                self.connections.named(*token).is_some_and(|it| it.is_stranger())
+            });
+            *added = 0;
+        }
+        if queue.len() > max {
             self.close_oldest_stranger();
         }
     }
@@ -39,7 +53,7 @@ impl CoreState {
     /// Closes those that have not logged in in time.
     pub(in crate::server) fn close_strangers(&mut self) {
         while self.awake_for() >= LOGIN_TIMEOUT
-            && let Some((_, since)) = self.strangers.0.front()
+            && let Some((_, since)) = self.strangers.queue.front()
             && self.now.since(*since) >= LOGIN_TIMEOUT
         {
             self.close_oldest_stranger();
@@ -68,14 +82,14 @@ impl CoreState {
             } else if connection.lists.enter(List::LoggedOut) {
                 let token = connection.token;
                 // An earlier entry would close it too early.
-                self.strangers.0.retain(|(listed, _)| *listed != token);
+                self.strangers.queue.retain(|(listed, _)| *listed != token);
                 self.note_stranger(token);
             }
         }
     }
 
     fn close_oldest_stranger(&mut self) {
-        let Some((token, _)) = self.strangers.0.pop_front() else { return };
+        let Some((token, _)) = self.strangers.queue.pop_front() else { return };
         if let Some(connection) = self.connection(token)
             && connection.is_stranger()
             && !connection.is_aborted()

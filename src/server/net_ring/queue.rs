@@ -19,6 +19,8 @@ pub enum WaitLimit {
     Endless,
     /// Until something completes, but no longer than this.
     Until(Duration),
+    /// Until so many have completed, but no longer than this.
+    Several(u32, Duration),
 }
 
 /// The queues.
@@ -92,11 +94,12 @@ impl Queue {
         }
         let timeout;
         let mut arguments = SubmitArgs::new();
-        if let WaitLimit::Until(limit) = limit {
+        let wanted = if let WaitLimit::Several(count, _) = limit { count as usize } else { 1 };
+        if let WaitLimit::Until(limit) | WaitLimit::Several(_, limit) = limit {
             timeout = Timespec::from(limit);
             arguments = arguments.timespec(&timeout);
         }
-        let outcome = self.ring.submitter().submit_with_args(1, &arguments);
+        let outcome = self.ring.submitter().submit_with_args(wanted, &arguments);
         self.check_taskrun_flag();
         match outcome {
             Ok(_) => Ok(()),

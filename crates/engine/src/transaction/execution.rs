@@ -403,6 +403,7 @@ impl Engine {
             }
             let copied = execution.bytes() - before;
             session.spend(1 + quantum::of_input(copied));
+            self.traffic.of_users += 1;
         }
         false
     }

@@ -10,6 +10,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use zeroize::Zeroizing;
+
 use super::{Attempt, Credentials, PASSWORD_BYTES_MAX, User, Users};
 use crate::time::Instant;
 
@@ -35,8 +37,8 @@ pub struct Logins {
 #[derive(Clone)]
 pub struct Verification {
     attempt: Attempt,
-    /// The password.
-    pub password: Box<[u8]>,
+    /// The password; overwritten when it is dropped.
+    pub password: Zeroizing<Vec<u8>>,
     /// The hashes, in the PHC string format.
     pub hashes: Vec<Arc<str>>,
 }
@@ -57,6 +59,20 @@ pub enum LoginRefusal {
     TooMany,
     /// Too many passwords wait to be verified: nothing was compared.
     Busy,
+    /// The user has as many connections as it may, or is far above its rate.
+    OverQuota,
+}
+
+impl LoginRefusal {
+    /// The reason, for the log.
+    pub const fn sentence(self) -> &'static str {
+        match self {
+            Self::Wrong => "wrong user or password",
+            Self::TooMany => "too many different wrong passwords within a minute",
+            Self::Busy => "too many passwords wait to be verified",
+            Self::OverQuota => "the user has too many connections or requests",
+        }
+    }
 }
 
 impl Logins {
@@ -125,7 +141,7 @@ impl Logins {
             if self.verifications.len() >= VERIFICATIONS_MAX {
                 return Some(Err(LoginRefusal::Busy));
             }
-            let (attempt, password) = (attempt.clone(), password.into());
+            let (attempt, password) = (attempt.clone(), password.to_vec().into());
             self.verifications.push_back(Verification { attempt, password, hashes });
         }
         // It counts as wrong until it is found right, so that one address cannot fill the queue.
@@ -163,7 +179,7 @@ impl Logins {
 }
 
 /// What one party usually has to itself: an address, or a network of IPv6.
-fn network(address: IpAddr) -> IpAddr {
+pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
             let [a, b, c, d, ..] = address.segments();

@@ -5,6 +5,7 @@
 //! (`%W~`), since too many writes answer with what they have found.
 
 use std::fmt;
+use std::num::NonZeroU32;
 
 use crate::command::Categories;
 use crate::glob::Pattern;
@@ -24,6 +25,10 @@ pub struct Rights {
     keys: Vec<(Names, KeyUse)>,
     channels: Vec<Names>,
     databases: Databases,
+    /// Connections to one node that may be logged in as the user. One more login is refused.
+    pub connections_max: Option<NonZeroU32>,
+    /// Requests a second to one node, each key of a command being one. Further ones wait.
+    pub rate_max: Option<NonZeroU32>,
 }
 
 /// What is done with a key. The right to write includes the right to read.
@@ -68,6 +73,8 @@ impl Rights {
         keys: Vec::new(),
         channels: Vec::new(),
         databases: Databases::ALL,
+        connections_max: None,
+        rate_max: None,
     };
 
     /// The right to everything.
@@ -103,6 +110,8 @@ impl Rights {
             ("resetchannels", _) => self.channels.clear(),
             ("db=", list) => self.databases = databases(list).ok_or("databases are 0 to 15")?,
             ("alldbs", _) => self.databases = Databases::ALL,
+            ("connections=", count) => self.connections_max = limit(count)?,
+            ("rate=", count) => self.rate_max = limit(count)?,
             _ => return Err("Syntax error"),
         }
         let patterns = self.keys.iter().map(|(names, _)| names).chain(&self.channels);
@@ -180,6 +189,8 @@ impl fmt::Display for Rights {
             let numbers: Vec<_> = allowed.map(|database| database.number().to_string()).collect();
             write!(f, " db={}", numbers.join(","))?;
         }
+        self.connections_max.iter().try_for_each(|count| write!(f, " connections={count}"))?;
+        self.rate_max.iter().try_for_each(|count| write!(f, " rate={count}"))?;
         self.commands.iter().try_for_each(|(commands, is_allowed)| {
             let sign = if *is_allowed { '+' } else { '-' };
             match commands {
@@ -246,6 +257,13 @@ impl PartialEq for Names {
 }
 
 impl Eq for Names {}
+
+fn limit(text: &str) -> Result<Option<NonZeroU32>, &'static str> {
+    match text {
+        "unlimited" => Ok(None),
+        _ => text.parse().map(Some).or(Err("a limit is a number from 1, or unlimited")),
+    }
+}
 
 fn databases(list: &str) -> Option<Databases> {
     let add = |all: Databases, number: &str| Some(all.with(Database::new(number.parse().ok()?)?));

@@ -27,6 +27,7 @@ use ringlane_types::users::{Attempt, Credentials, DEFAULT_USER, LoginRefusal, Us
 /// Longest list of users in bytes; a longer one is refused.
 const LIST_BYTES_MAX: usize = 64 << 10;
 const SUBSCRIBER_STAYS: &str = "-ERR a subscriber must RESET before it becomes another user\r\n";
+const OVER_QUOTA: &str = "-ERR this user has too many connections or requests\r\n";
 const NO_USERS: &str = "ERR this node has no users: start it with --auth-file";
 
 /// A core's part in logins.
@@ -89,27 +90,24 @@ impl CoreState {
         outcome: Result<Arc<User>, LoginRefusal>,
     ) -> CommandPlan {
         self.counters.auth_cmds += 1;
-        let why = match outcome {
+        let refusal = match outcome {
+            Ok(user) if self.meter_user(login.token.index, &user).is_err() => {
+                LoginRefusal::OverQuota
+            }
             Ok(user) => {
                 let connection = self.connection_at(login.token.index);
                 connection.session.admit(user, login.form, login.client_name.as_deref());
                 connection.lists.leave(List::LoggedOut);
                 return self.plan_welcome(login.token.index, &Reply::plain(login.form));
             }
-            Err(LoginRefusal::Wrong) => "wrong user or password",
-            Err(LoginRefusal::TooMany) => "too many different wrong passwords within a minute",
-            Err(LoginRefusal::Busy) => "too many passwords wait to be verified",
+            Err(refusal) => refusal,
         };
         self.counters.auth_errors += 1;
-        // Only the name of a user is kept: somebody may have put the password in its place.
-        let name = &login.attempt.user;
-        let is_known = self.node.logins().is_some_and(|it| it.users().named(name).is_some());
-        let user = if is_known { name.clone() } else { Box::default() };
-        self.node.audit().note(AuditEvent { reason: "auth", command: "AUTH", user }, 1, self.now);
-        let whence = login.source.map_or("the unix socket".to_owned(), |source| source.to_string());
-        let line = format_args!("refused a login from {whence}: {why}");
-        self.node.log(Level::Warn, LogKind::Login, login.source, line);
-        CommandPlan::Answer(AdminAnswer::LoginRefused)
+        self.node.note_refused_login(&login.attempt.user, login.source, refusal);
+        match (refusal, login.form) {
+            (LoginRefusal::OverQuota, ReplyForm::Resp(_)) => CommandPlan::Data(OVER_QUOTA.into()),
+            _ => CommandPlan::Answer(AdminAnswer::LoginRefused),
+        }
     }
 
     /// Acts on what other threads have found out about users and passwords since the last turn.

@@ -1,7 +1,11 @@
 //! What users may do on the real server: in every protocol, at any core and node, and when their rights change.
 
-#[path = "support/authority.rs"]
+mod admin;
+#[path = "../support/authority.rs"]
 mod authority;
+mod binary;
+mod quotas;
+#[path = "../support/mod.rs"]
 mod support;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -35,6 +39,27 @@ impl Scene {
         Some(Self(Server::under_test(&[&own, flags].concat(), free_port())?, folder))
     }
 
+    /// Two nodes, each of which has its own keys.
+    fn cluster(flags: &[&str]) -> Option<[Self; 2]> {
+        let [first, second] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let one = Self::start(&[&["--cluster-listen", &first], flags].concat())?;
+        let other = Self::start(&["--cluster-listen", &second, "--join", &first])?;
+        assert!(
+            soon(|| one.text("root", "stats cluster\r\n").matches(":settled 2\r").count() == 2)
+        );
+        Some([one, other])
+    }
+
+    /// So that each key is asked for where it is, and through another node.
+    fn alone_and_through_each_node(check: fn(&Self)) {
+        Self::start(&[]).iter().chain(Self::cluster(&[]).iter().flatten()).for_each(check);
+    }
+
+    fn signal(&self, signal: &str) {
+        let status = Command::new("kill").args([signal, &self.0.process().to_string()]).status();
+        assert!(status.expect("there is kill").success());
+    }
+
     fn send(&self, bytes: &[u8]) -> TcpStream {
         let mut stream = TcpStream::connect(&self.0.address).expect("the server listens");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("above zero");
@@ -63,6 +88,14 @@ impl Scene {
         let answers = answers.strip_prefix("+OK\r\n").unwrap_or(&answers);
         answers.lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
     }
+}
+
+/// Whether something holds within half a minute.
+fn soon(holds: impl Fn() -> bool) -> bool {
+    (0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(50));
+        holds()
+    })
 }
 
 fn write_users(folder: &Authority, users: &[(&str, &str)]) -> String {
@@ -94,7 +127,10 @@ fn cases(spec: &CommandSpec) -> [(&'static str, &'static str, bool); 5] {
 
 #[test]
 fn every_command_of_redis_needs_its_category_and_each_of_its_keys() {
-    let Some(scene) = Scene::start(&[]) else { return };
+    Scene::alone_and_through_each_node(check_redis);
+}
+
+fn check_redis(scene: &Scene) {
     for spec in RespCommand::ALL.iter().map(|command| command.spec()) {
         let CommandSpec { name, keys, .. } = spec.command;
         let mut words: Vec<&str> = name.split('|').collect();
@@ -122,7 +158,10 @@ fn every_command_of_redis_needs_its_category_and_each_of_its_keys() {
 
 #[test]
 fn every_text_command_on_a_key_needs_its_category_and_its_key() {
-    let Some(scene) = Scene::start(&[]) else { return };
+    Scene::alone_and_through_each_node(check_text);
+}
+
+fn check_text(scene: &Scene) {
     for spec in MEMCACHED_COMMANDS.iter().filter(|spec| spec.keys != Keys::NONE) {
         for (user, key, is_refused) in cases(spec) {
             let word = |word| match word {
@@ -141,35 +180,30 @@ fn every_text_command_on_a_key_needs_its_category_and_its_key() {
 }
 
 #[test]
-fn the_classic_binary_protocol_refuses_by_a_status() {
+fn every_text_command_for_the_node_needs_its_category() {
     let Some(scene) = Scene::start(&[]) else { return };
-    let packet = |opcode: u8, key: &str, value: &str| {
-        let mut head = [0; 24];
-        (head[0], head[1], head[3]) = (0x80, opcode, key.len() as u8);
-        head[11] = (key.len() + value.len()) as u8;
-        [&head, key.as_bytes(), value.as_bytes()].concat()
-    };
-    let login = packet(0x21, "PLAIN", "\0shop\0secret");
-    let (get, delete, flush) = (0, 4, 8);
-    for (opcode, key, status) in
-        [(get, "read", 1), (get, "a", 0x20), (delete, "read", 0x20), (flush, "", 0x20)]
-    {
-        let told = scene.talk(&[login.clone(), packet(opcode, key, "")].concat());
-        assert_eq!(told[24 + usize::from(told[11]) + 7], status, "{opcode} {key}");
+    for spec in MEMCACHED_COMMANDS.iter().filter(|spec| spec.keys == Keys::NONE) {
+        let arguments = match spec.name {
+            "verbosity" => " 0",
+            "cache_memlimit" => " 64",
+            "slabs" => " automove 1",
+            "lru" => " mode flat",
+            "lru_crawler" => " metadump all",
+            _ => "",
+        };
+        let line = format!("{}{arguments}\r\n", spec.name);
+        let is_free = spec.categories.contain(Categories::CONNECTION);
+        let told = scene.text("idle", &line);
+        assert_eq!(told != DENIED, is_free, "{line}{told}");
+        assert_ne!(scene.text("root", &line), DENIED, "{line}");
     }
 }
 
 #[test]
 fn a_refusal_has_its_place_among_answers_of_other_cores_and_nodes() {
-    let [first, second] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-    let nodes =
-        [&[][..], &["--cluster-listen", &first], &["--cluster-listen", &second, "--join", &first]];
-    let [Some(alone), Some(member), Some(_other)] = nodes.map(Scene::start) else { return };
-    let has_formed = |_| {
-        std::thread::sleep(Duration::from_millis(50));
-        member.text("root", "stats cluster\r\n").matches(":settled 2\r").count() == 2
+    let (Some(alone), Some([member, _other])) = (Scene::start(&[]), Scene::cluster(&[])) else {
+        return;
     };
-    assert!((0..600).any(has_formed));
     for scene in [alone, member] {
         let (mut requests, mut expected) = (String::new(), String::new());
         for number in 0..200 {
@@ -232,13 +266,6 @@ fn connections_end_with_the_rights_of_their_user() {
     assert!(new.next().is_none());
     assert_eq!(scene.redis("new", "PING"), "-WRONGPASS -NOAUTH");
     write_users(&scene.1, &[USERS[0], ("shop", "~other +@all")]);
-    assert!(
-        Command::new("kill")
-            .args(["-HUP", &scene.0.process().to_string()])
-            .status()
-            .unwrap()
-            .success()
-    );
     assert!(shop.next().is_none());
     assert_eq!(scene.redis("shop", "GET own, GET other"), "-NOPERM $-1");
     assert_eq!(scene.redis("root", "LPUSH own job"), ":1");

@@ -1,0 +1,75 @@
+//! Who may use the admin port of a node with users: those who could ask for the same on a client port.
+//!
+//! Each request says who makes it, so there is no session that could outlive its user.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::Admin;
+use crate::server::audit::AuditEvent;
+use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
+use ringlane_protocol::MemcachedCommand;
+use ringlane_types::users::{Credentials, DEFAULT_USER, User};
+
+/// What its connection tells about a client.
+pub(super) struct Visitor<'c> {
+    pub(super) address: IpAddr,
+    /// Whether it runs on this machine.
+    pub(super) is_local: bool,
+    /// The names that its certificate proves.
+    pub(super) names: &'c [String],
+}
+
+impl Admin {
+    /// Checks that a request comes from a user with the right to `command`, if there are users.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn authorize(
+        &self,
+        request: &HttpRequest<'_>,
+        visitor: &Visitor<'_>,
+        command: MemcachedCommand,
+    ) -> Result<(), HttpResponse> {
+        if self.node.config.auth_file.is_none() {
+            return Ok(());
+        }
+        let certified = |name: &String| self.node.logins()?.users().named(name.as_bytes()).cloned();
+        let user = match request.login() {
+            Some(login) => self.log_in(&login, visitor.address).await,
+            None => visitor.names.iter().find_map(certified),
+        };
+        let help = "log in as a user of this node, by Basic or by Bearer USER:PASSWORD";
+        let user = user.ok_or_else(|| HttpResponse::text(HttpStatus::Unauthorized, help))?;
+        let spec = command.spec();
+        user.rights().check_command(spec.name, spec.categories).map_err(|denial| {
+            let event =
+                AuditEvent { reason: denial.name(), command: spec.name, user: user.name.clone() };
+            self.node.audit().note(event, 1, self.node.clock.now());
+            HttpResponse::text(
+                HttpStatus::Forbidden,
+                &format!("this needs the rule +{}", spec.name),
+            )
+        })
+    }
+
+    /// The user of `USER:PASSWORD`, or of the default user's password alone.
+    async fn log_in(&self, login: &[u8], source: IpAddr) -> Option<Arc<User>> {
+        let credentials = match memchr::memchr(b':', login) {
+            Some(colon) => Credentials { user: &login[..colon], password: &login[colon + 1..] },
+            None => Credentials { user: DEFAULT_USER, password: login },
+        };
+        let node = &self.node;
+        let mut outcome = node.logins()?.check(&credentials, Some(source), node.clock.now());
+        if outcome.is_none() {
+            node.verification_wanted.notify_one();
+            let attempt = credentials.attempt();
+            let verified = || node.logins()?.outcome(&attempt);
+            self.mesh.until(|| verified().is_some()).await;
+            outcome = verified();
+        }
+        outcome?
+            .inspect_err(|why| node.note_refused_login(credentials.user, Some(source), *why))
+            .ok()
+    }
+}

@@ -1,0 +1,48 @@
+//! The admin port has the same users.
+
+use super::*;
+
+#[test]
+fn pages_and_commands_need_a_user_with_their_right() {
+    let admin = format!("127.0.0.1:{}", free_port());
+    let Some([scene, _other]) = Scene::cluster(&["--admin", &admin]) else { return };
+    assert_eq!(scene.redis("root", "ACL SETUSER metrics on >se:cret +stats"), "+OK");
+    let ask = |line: &str, login: &str| {
+        let mut stream = TcpStream::connect(&admin).expect("it listens");
+        let request = format!("{line} HTTP/1.0\r\nAuthorization: {login}\r\n\r\n");
+        stream.write_all(request.as_bytes()).expect("it reads");
+        std::io::read_to_string(stream).expect("an answer")
+    };
+    for (login, status) in [
+        ("", "401"),
+        ("Basic ?", "401"),
+        ("Bearer root:wrong", "401"),
+        ("Bearer secret", "401"),
+        ("Bearer shop:secret", "403"),
+        ("bearer metrics:se:cret", "200"),
+        ("Basic cm9vdDpzZWNyZXQ=", "200"),
+    ] {
+        for page in ["GET /metrics", "HEAD /stats", "GET /stats/hotkeys"] {
+            let answer = ask(page, login);
+            assert_eq!(&answer[9..12], status, "{page} as {login}");
+            assert_eq!(answer.contains("WWW-Authenticate: Basic"), status == "401");
+        }
+        let health = ask("GET /health", login);
+        assert_eq!((&health[9..12], health.contains("members")), ("200", status == "200"));
+    }
+    let cluster = |words: &[&str], login: &str| {
+        let flags = ["--admin", &admin, "--login-file", &scene.1.write("login", login)];
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlane"));
+        let output = command.arg("cluster").args(words).args(flags).output().expect("it is built");
+        String::from_utf8(output.stderr).expect("text")
+    };
+    assert_eq!(cluster(&["status"], "metrics:se:cret\n"), "");
+    assert!(cluster(&["status"], "metrics:wrong").contains("--login-file"));
+    let stats = scene.text("root", "stats cluster\r\n");
+    let id = stats.lines().find_map(|line| line.strip_prefix("STAT node_id ")).expect("its id");
+    let reweight = ["reweight", id, "2", "--yes"];
+    assert!(cluster(&reweight, "metrics:se:cret").contains("+shutdown"));
+    assert_eq!(cluster(&reweight, "root:secret"), "");
+    assert_eq!(scene.redis("root", "ACL DELUSER metrics"), ":1");
+    assert!(ask("GET /metrics", "Bearer metrics:se:cret").contains(" 401 "));
+}
