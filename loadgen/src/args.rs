@@ -208,6 +208,12 @@ pub(crate) struct TargetArgs {
     /// The user's password; other users of this machine can see it.
     #[arg(long, value_name = "PASSWORD", requires = "user")]
     pub password: Option<String>,
+    /// Use TLS, and trust the authorities in this PEM file. Nodes and cores are not discovered then.
+    #[arg(long, value_name = "FILE")]
+    pub tls_ca: Option<std::path::PathBuf>,
+    /// The name that the server's certificate must have.
+    #[arg(long, value_name = "NAME", default_value = "localhost", requires = "tls_ca")]
+    pub tls_name: String,
     /// Measure the total CPU time of these processes. Default: those that listen at the addresses.
     #[arg(long, value_name = "PIDS", value_delimiter = ',')]
     pub server_pid: Vec<u32>,

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use crate::tls::Tunnel;
 use crate::wire::{AnswerDecoder, AnswerOutcome, Asked, Decoded, Protocol, Trouble, WireRequest};
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
@@ -40,8 +41,10 @@ pub(crate) struct ClientConnection {
     decoder: AnswerDecoder,
     /// Received bytes of an incomplete answer.
     carry: Vec<u8>,
-    /// Bytes to send.
-    pub output: Vec<u8>,
+    /// Requests to send.
+    output: Vec<u8>,
+    /// Its TLS session.
+    pub tunnel: Option<Box<Tunnel>>,
 }
 
 impl ClientConnection {
@@ -61,6 +64,7 @@ impl ClientConnection {
             decoder: AnswerDecoder::default(),
             carry: Vec::new(),
             output: Vec::new(),
+            tunnel: None,
         }
     }
 
@@ -106,9 +110,42 @@ impl ClientConnection {
         self.logs_in = true;
     }
 
+    /// Whether there is something to be sent.
+    #[inline]
+    pub(crate) fn has_output(&self) -> bool {
+        !self.output.is_empty() || self.tunnel.as_ref().is_some_and(|tunnel| tunnel.has_output())
+    }
+
+    /// The bytes to be sent now, if any, in exchange for the `spare` buffer.
+    #[inline]
+    pub(crate) fn take_output(&mut self, spare: &mut Vec<u8>) -> Option<Vec<u8>> {
+        if let Some(tunnel) = &mut self.tunnel {
+            tunnel.seal(&mut self.output);
+        }
+        (!self.output.is_empty())
+            .then(|| std::mem::replace(&mut self.output, std::mem::take(spare)))
+    }
+
     /// Parses received bytes and passes every complete answer to `answered`.
     #[inline]
     pub(crate) fn receive(
+        &mut self,
+        workload: &Workload,
+        bytes: &[u8],
+        answered: impl FnMut(&PendingRequest, AnswerOutcome),
+    ) -> Result<(), Trouble> {
+        let mut tunnel = self.tunnel.take();
+        let opened = tunnel.as_mut().map_or(Ok(bytes), |tunnel| tunnel.open(bytes));
+        let expected = "TLS with a trusted certificate";
+        let bytes =
+            opened.map_err(|error| Trouble::Unspoken { expected, received: error.to_string() })?;
+        let outcome = self.parse(workload, bytes, answered);
+        self.tunnel = tunnel;
+        outcome
+    }
+
+    #[inline]
+    fn parse(
         &mut self,
         workload: &Workload,
         bytes: &[u8],

@@ -15,6 +15,7 @@ use crate::phase_state::{Shared, Totals};
 use crate::plan::{LoadMode, Refill};
 use crate::schedule::Schedule;
 use crate::source::{Draft, RequestSource, endpoint_of};
+use crate::tls::Connector;
 use crate::wire::{AnswerOutcome, Trouble, WireRequest};
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
@@ -303,7 +304,14 @@ impl<'a> Connections<'a> {
         }
         entry.connection.push(workload, &request, due_ns, now_ns);
         self.waiting += 1;
-        if !entry.queued {
+        self.queue_output(slot);
+    }
+
+    /// Lists a connection among those with output, if it has any.
+    #[inline]
+    fn queue_output(&mut self, slot: u32) {
+        let entry = &mut self.slots[slot as usize];
+        if !entry.queued && entry.connection.has_output() {
             entry.queued = true;
             self.dirty.push(slot);
         }
@@ -340,12 +348,13 @@ impl<'a> Connections<'a> {
         let mut dirty = std::mem::take(&mut self.dirty);
         dirty.retain(|&slot| {
             let entry = &mut self.slots[slot as usize];
-            if entry.state == State::Open && !entry.connection.output.is_empty() {
+            if entry.state == State::Open && entry.connection.has_output() {
                 if net.is_sending(slot as usize) {
                     return true;
                 }
-                let spare = std::mem::take(&mut entry.spare);
-                net.send(slot as usize, std::mem::replace(&mut entry.connection.output, spare));
+                if let Some(output) = entry.connection.take_output(&mut entry.spare) {
+                    net.send(slot as usize, output);
+                }
             }
             entry.queued = false;
             false
@@ -366,11 +375,10 @@ impl<'a> Connections<'a> {
                     (entry.state, entry.backoff) = (State::Open, BACKOFF_FIRST);
                     if let Some(login) = &self.shared.plan.login {
                         entry.connection.log_in(login);
-                        if !std::mem::replace(&mut entry.queued, true) {
-                            self.dirty.push(slot as u32);
-                        }
                     }
+                    entry.connection.tunnel = self.shared.plan.tls.as_ref().map(Connector::connect);
                     entry.progress_ns = now_ns;
+                    self.queue_output(slot as u32);
                     self.down -= 1;
                     self.list(slot as u32);
                 }
@@ -473,6 +481,7 @@ impl<'a> Connections<'a> {
                         self.issue_one(&routes, slot, draft, now_ns, now_ns);
                     }
                 }
+                self.queue_output(slot);
                 self.list(slot);
             }
             Err(Trouble::Wrong(wrong)) => {

@@ -29,6 +29,7 @@ mod schedule;
 mod server;
 mod source;
 mod sweep;
+mod tls;
 mod units;
 mod wire;
 mod worker;

@@ -48,6 +48,8 @@ pub(crate) struct Plan {
     pub protocol: Protocol,
     /// As whom every connection logs in, if at all.
     pub login: Option<Login>,
+    /// How connections are encrypted, if they are.
+    pub tls: Option<crate::tls::Connector>,
     /// Total connections of all threads.
     pub connections: usize,
     /// Unanswered requests per connection.

@@ -297,6 +297,7 @@ pub(crate) fn plan(target: &args::TargetArgs, load: &args::Load) -> Result<Plan,
         server_pids.sort_unstable();
         server_pids.dedup();
     }
+    let tls = target.tls_ca.as_ref().map(|file| crate::tls::Connector::new(file, &target.tls_name));
     Ok(Plan {
         job: Job::Mix,
         pace: LoadMode::Closed,
@@ -304,6 +305,7 @@ pub(crate) fn plan(target: &args::TargetArgs, load: &args::Load) -> Result<Plan,
         directory: Arc::new(directory),
         protocol: target.protocol,
         login: target.login(),
+        tls: tls.transpose().map_err(Error::Setup)?,
         connections: load.connections,
         pipeline: load.pipeline,
         refill: load.refill,
@@ -325,8 +327,8 @@ pub(crate) fn directory(
     connections: usize,
 ) -> Result<Directory, Error> {
     let threads = cpus(target.cpus.as_deref())?.len();
-    let binary = target.protocol == Protocol::Binary;
-    let shard_ports = binary && !target.no_shard_ports;
+    let discovers = target.protocol == Protocol::Binary && target.tls_ca.is_none();
+    let shard_ports = discovers && !target.no_shard_ports;
     let login = target.login();
     let directory = if !target.nodes.is_empty() {
         let parameters = RingParameters {
@@ -335,7 +337,7 @@ pub(crate) fn directory(
             ..RingParameters::default()
         };
         named(&target.nodes, parameters, (shard_ports, login.as_ref()), connections / threads)
-    } else if binary {
+    } else if discovers {
         Directory::discover(address, login.as_ref(), shard_ports, connections / threads)
     } else {
         Routes::new(Layout::one(address.clone())).map(Directory::fixed)
