@@ -1,0 +1,17 @@
+#![no_main]
+//! Bytes to the parser of the admin port: a request is its head, no less and no more.
+
+#[expect(dead_code, reason = "nothing is answered")]
+#[path = "../../src/server/http.rs"]
+mod http;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let Ok(Some(request)) = http::parse(input) else { return };
+    let head = &input[..request.head_bytes];
+    assert!(head.len() <= http::HEAD_BYTES_MAX && request.path().starts_with(b"/"));
+    assert!(request.login().is_none_or(|login| login.len() < head.len()));
+    for end in [head.len() / 2, head.len() - 1] {
+        assert_eq!(http::parse(&head[..end]), Ok(None));
+    }
+    assert_eq!(http::parse(head), Ok(Some(request)));
+});

@@ -1,0 +1,30 @@
+#![no_main]
+//! Bytes as a file of users in either form, and as rules: what `ACL LIST` shows gives the same rights again.
+
+use ringlane_protocol::is_command;
+use ringlane_types::users::{KeyUse, Rights, Users};
+
+#[expect(dead_code, reason = "no file is read")]
+#[path = "../../src/server"]
+mod server {
+    mod secret_file;
+    pub mod users_file;
+}
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let mut set = Users::default();
+    let outcome = set.set(b"user", input.split(|byte| *byte == b' '), is_command);
+    assert_eq!(set.count(), usize::from(outcome.is_ok()), "all rules apply, or none");
+    let files = [Users::parse(input).ok(), server::users_file::parse_toml(input).ok()];
+    for users in files.iter().flatten().chain([&set]) {
+        for user in users.names().filter_map(|name| users.named(name)) {
+            let (rights, mut again) = (user.rights(), Rights::NONE);
+            for rule in rights.to_string().split_whitespace() {
+                again.apply(rule, is_command).expect("a rule that is shown is valid");
+            }
+            assert_eq!(again, *rights);
+            let may = |wanted| rights.check_key(input, wanted).is_ok();
+            assert!(may(KeyUse::Read) || !may(KeyUse::Write));
+        }
+    }
+});
