@@ -64,7 +64,7 @@ struct Scenario {
 const HIT: usize = "VALUE  0 32\r\n\r\nEND\r\n".len() + 16 + VALUE_BYTES;
 
 #[rustfmt::skip]
-const SCENARIOS: [Scenario; 21] = [
+const SCENARIOS: [Scenario; 23] = [
     scenario("text get, 1 request", support::text_get, 1, HIT),
     scenario("text set, 1 request", support::text_set, 1, "STORED\r\n".len()),
     scenario("text get, 64 requests", support::text_get, 64, HIT),
@@ -91,6 +91,8 @@ const SCENARIOS: [Scenario; 21] = [
     },
     Scenario { cores: 2, ..scenario("two cores: text get, 16 requests", support::text_get, 16, HIT) },
     Scenario { cores: 2, ..scenario("two cores: text set, 16 requests", support::text_set, 16, "STORED\r\n".len()) },
+    Scenario { cores: 2, keys: 1 << 40, ..scenario("two cores: miss, 16 requests", support::text_get, 16, 5) },
+    Scenario { cores: 2, ..scenario("two cores: miss with a hash tag, 16 requests", support::text_get_tagged, 16, 5) },
     Scenario {
         cores: 2, keys: KEYS - 100,
         ..scenario("other core: text get, 64 requests", support::text_get_elsewhere, 64, HIT)

@@ -100,6 +100,11 @@ pub fn text_get(number: u64, input: &mut Vec<u8>) {
     concat(input, &[b"get ", &key(number), b"\r\n"]);
 }
 
+/// `get KEY` for a key of the same length with a hash tag, which is never stored.
+pub fn text_get_tagged(number: u64, input: &mut Vec<u8>) {
+    concat(input, &[b"get k:{", &key(number)[4..], b"}\r\n"]);
+}
+
 /// `get KEY` for the next key that belongs to the second of two cores.
 pub fn text_get_elsewhere(number: u64, input: &mut Vec<u8>) {
     let is_elsewhere = |number: &u64| core_of(&key(*number), HASH_SEED, 2) == 1;
