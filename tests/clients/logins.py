@@ -1,6 +1,7 @@
-"""Clients that log in: pylibmc, python-binary-memcached and memjs by SASL, redis-py, and pymemcache by a set."""
+"""Clients that log in: pylibmc, python-binary-memcached, memjs and PHP by SASL, redis-py, pymemcache by a set."""
 
 import os
+import shutil
 import subprocess
 import tempfile
 
@@ -16,6 +17,14 @@ client.set('memjs', 'here', {}).then(() => client.get('memjs')).then((found) => 
   client.close();
   process.exit(found.value && found.value.toString() === 'here' ? 0 : 1);
 }, () => process.exit(1));
+"""
+
+PHP = """
+$client = new Memcached();
+$client->setOption(Memcached::OPT_BINARY_PROTOCOL, true);
+$client->setSaslAuthData($argv[2], $argv[3]);
+$client->addServer('127.0.0.1', (int) $argv[1]);
+exit($client->set('php', 'here') && $client->get('php') === 'here' ? 0 : 1);
 """
 
 
@@ -54,6 +63,10 @@ def memjs(port, user, password):
     return subprocess.run(command, timeout=60).returncode == 0
 
 
+def php_memcached(port, user, password):
+    return subprocess.run(["php", "-r", PHP, str(port), user, password], timeout=60).returncode == 0
+
+
 def redis_py(port, user, password, **options):
     client = redis.Redis("127.0.0.1", port, username=user, password=password, **options)
     try:
@@ -70,12 +83,17 @@ def redis_py_2(port, user, password):
 
 def main():
     binary = binary_from_arguments()
+    clients = [text, libmemcached, python_binary_memcached, memjs, redis_py, redis_py_2]
+    if shutil.which("php") and b"memcached" in subprocess.check_output(["php", "-m"]):
+        clients.append(php_memcached)
+    else:
+        print("SKIPPED: php-memcached is not installed")
     with tempfile.NamedTemporaryFile("w", suffix=".users") as users:
         os.chmod(users.name, 0o600)
         users.write("alice:secret\ndefault:a-default\n")
         users.flush()
         with server(binary, 64, 2, "1m", "-Y", users.name) as running:
-            for client in (text, libmemcached, python_binary_memcached, memjs, redis_py, redis_py_2):
+            for client in clients:
                 assert client(running.port, "alice", "secret"), client.__name__
                 assert not client(running.port, "alice", "wrong"), client.__name__
                 print(f"{client.__name__} logs in, and is refused with a wrong password", flush=True)

@@ -208,6 +208,44 @@ fn handshakes_that_never_end_lock_nobody_out_and_are_closed() {
 }
 
 #[test]
+fn traffic_goes_on_during_a_flood_of_handshakes_and_changes_of_the_key() {
+    let authority = Authority::new();
+    let Some(scene) = Scene::start(&authority.issue("node"), &[]) else { return };
+    let (config, mut hello) = (authority.client(&TLS13, None), Vec::new());
+    // A recording costs the server a key exchange and a signature, and the attacker nothing.
+    scene.connect(&config).0.conn.write_tls(&mut hello).unwrap();
+    let flood = || {
+        let begun = std::time::Instant::now();
+        // 2,000 a second, for two seconds.
+        for burst in 0..100 {
+            let due = std::time::Duration::from_millis(20 * burst);
+            std::thread::sleep(due.saturating_sub(begun.elapsed()));
+            let mut sockets = [(); 40].map(|()| socket(scene.tls_port));
+            sockets.iter_mut().for_each(|socket| socket.write_all(&hello).unwrap());
+            sockets.iter_mut().for_each(|socket| socket.read_exact(&mut [0]).unwrap());
+        }
+    };
+    let mut bystander = scene.connect(&config);
+    std::thread::scope(|scope| {
+        let flood = scope.spawn(flood);
+        for round in (0..).take_while(|round| *round < 2 || !flood.is_finished()) {
+            authority.issue_until("node", 2200 + round % 2);
+            bystander.expect("refresh_certs\r\n", "OK\r\n");
+            assert_eq!(scene.stat("ssl_cert_expiry"), EXPIRIES[round as usize % 2]);
+            let mut newcomer = scene.connect(&config);
+            for value in (0..50).map(|number| format!("{round}-{number}")) {
+                bystander.expect(set(&value, &value), "STORED\r\n");
+                newcomer.expect(
+                    format!("mg {value} v\r\n"),
+                    format!("VA {}\r\n{value}\r\n", value.len()),
+                );
+            }
+        }
+    });
+    scene.await_stat("curr_connections", 2);
+}
+
+#[test]
 fn a_forged_record_ends_its_connection_whatever_answers_are_due() {
     let authority = Authority::new();
     let Some(scene) = Scene::start(&authority.issue("node"), &["-m", "16"]) else { return };
