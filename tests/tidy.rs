@@ -70,7 +70,7 @@ const LONGER: &str = "//! Longer than 600 lines: ";
 const SHARED_NAMES: [&str; 3] = ["Config", "Error", "Kind"];
 
 /// All that may lie at the top of the repository.
-const TOP_LEVEL: [&str; 26] = [
+const TOP_LEVEL: [&str; 27] = [
     ".ci",
     ".gitignore",
     "ARCHITECTURE.md",
@@ -81,6 +81,7 @@ const TOP_LEVEL: [&str; 26] = [
     "LICENSE-APACHE",
     "LICENSE-MIT",
     "README.md",
+    "SECURITY.md",
     "benches",
     "client",
     "clippy.toml",

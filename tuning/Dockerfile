@@ -22,5 +22,5 @@ USER 65532:65532
 EXPOSE 11211
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/bin/ringlane"]
-# There is no password: publish the port only where the clients are.
-CMD ["serve", "--listen", "0.0.0.0", "--allow-anonymous"]
+# Mount a file of users there; see docs/security.md.
+CMD ["serve", "--listen", "0.0.0.0", "--auth-file", "/etc/ringlane/users.toml"]
