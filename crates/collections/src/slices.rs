@@ -12,6 +12,7 @@ use crate::progress::{
     PASSED_BYTES, PAUSED, Pace, Removal, SINGLED_BYTES, SLICE_ELEMENTS, SliceProgress,
 };
 use crate::run::{Outcome, Refusal, Run};
+use ringlane_types::ValueType;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 
@@ -62,7 +63,11 @@ impl<M: Memory> Run<'_, '_, M> {
             let (asked, answered) = (self.arguments.0.len(), self.answer.0.len());
             self.progress.tally += usize::from(take(self)?);
             let left = self.arguments.0.len();
-            if self.spend(1, asked - left + self.answer.0.len() - answered) && left > 0 {
+            let is_spent = self.spend(1, asked - left + self.answer.0.len() - answered);
+            // A packed list needs a new item after each slice. Without memory for one, a push would stay half done.
+            let may_pause =
+                || self.collection.value_type() != ValueType::List || !self.collection.is_packed();
+            if is_spent && left > 0 && may_pause() {
                 self.progress.position = left;
                 return Err(PAUSED);
             }

@@ -358,7 +358,7 @@ impl Pipeline {
         let slot = self.slots.back_mut().expect("just added");
         self.sums.put_off(slot, value_bytes, request);
         if let Some(bytes) = value_bytes {
-            self.note_answer(bytes as usize);
+            self.note_answer((bytes & !NEEDS_SLICES) as usize);
         }
     }
 

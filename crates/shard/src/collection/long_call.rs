@@ -19,6 +19,8 @@ pub struct LongCall {
     pub(super) has_changed: bool,
     /// Whether the last one has left an item.
     has_item: bool,
+    /// Whether it has begun anew before.
+    is_repeated: bool,
     answer: Vec<u8>,
 }
 
@@ -34,8 +36,9 @@ impl LongCall {
             if has_item == self.has_item {
                 return mem::swap(&mut self.answer, answer);
             }
-            // At once this time, or it might never end.
-            *self = Self::default();
+            // The item that it creates has no deadline of a client. If that goes too, it might never end in slices.
+            let pace = if self.is_repeated { Pace::Whole } else { self.pace };
+            *self = Self { pace, is_repeated: true, ..Self::default() };
         }
         answer.clear();
         answer.shrink_to(SCRATCH_BYTES_KEPT);

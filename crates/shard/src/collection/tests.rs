@@ -243,11 +243,37 @@ fn a_hash_that_is_read_all_the_time_outlives_those_that_nobody_reads() {
 fn a_command_begins_anew_if_its_collection_goes_between_two_slices() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
     bench.ask("list", Function::RPush, &["old"]);
-    bench.shard.lend_call(LongCall::sliced());
-    bench.ask("list", Function::RPush, &["new"; 1000]);
-    let unfinished = bench.shard.take_unfinished_call().expect("it is long");
-    bench.perform("list", Operation::Delete(Delete::default()));
+    let mut unfinished = LongCall::sliced();
+    // In slices the second time too, and then at once.
+    for _ in 0..2 {
+        bench.shard.lend_call(unfinished);
+        bench.ask("list", Function::RPush, &["new"; 5000]);
+        unfinished = bench.shard.take_unfinished_call().expect("it is long");
+        bench.perform("list", Operation::Delete(Delete::default()));
+    }
     bench.shard.lend_call(unfinished);
-    assert_eq!(bench.ask("list", Function::RPush, &["new"; 1000]), ":1000");
+    assert_eq!(bench.ask("list", Function::RPush, &["new"; 5000]), ":5000");
     assert!(bench.shard.take_unfinished_call().is_none());
+}
+
+#[test]
+fn a_push_in_slices_that_finds_no_memory_leaves_nothing() {
+    let mut bench = Bench::new(Eviction::None, 1 << 20);
+    let mut refused = 0;
+    for number in 0..400 {
+        let key = format!("list {number}");
+        let elements = vec![&"element"[..number % 7]; 200 + 10 * number];
+        let mut call = Some(LongCall::sliced());
+        let mut answer = String::new();
+        while let Some(unfinished) = call {
+            bench.shard.lend_call(unfinished);
+            answer = bench.ask(&key, Function::RPush, &elements);
+            call = bench.shard.take_unfinished_call();
+        }
+        let is_refused = !answer.starts_with(':');
+        refused += u32::from(is_refused);
+        let length = if is_refused { ":0" } else { &answer };
+        assert_eq!(bench.ask(&key, Function::LLen, &[]), length, "{key}: {answer}");
+    }
+    assert!(refused > 100, "{refused}");
 }
