@@ -415,6 +415,11 @@ impl ConnectionMemory {
         }
     }
 
+    /// Notes memory that clients hold under another limit, and that is to be returned likewise.
+    pub(super) fn note_peak(&self, bytes: usize) {
+        self.recent_peak.set(self.recent_peak.get().max(bytes));
+    }
+
     /// Whether usage has been low for a while after a peak: the time to return memory to the
     /// operating system. Call it periodically; true once per peak.
     pub(super) fn has_ebbed(&self, now: Instant) -> bool {

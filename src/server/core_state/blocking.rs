@@ -95,6 +95,7 @@ impl CoreState {
             return self.answer_data(token, sequence, NO_MEMORY);
         }
         self.waits.bytes = bytes;
+        self.memory.note_peak(bytes);
         let connection = self.connection_at(token.index);
         connection.input.await_node();
         assert!(connection.lists.enter(List::Blocked), "a client has one wait at a time");
@@ -250,6 +251,7 @@ impl CoreState {
     fn end_wait(&mut self, id: u64, element: Option<&[u8]>, mesh: &mut Mesh) {
         let client = self.waits.clients.remove(&id).expect("it waits");
         let home = self.engine.config().core;
+        self.memory.note_peak(self.waits.bytes);
         self.waits.bytes -= counted_bytes(&client.keys);
         self.waits.for_room.remove(&id);
         if let Some(connection) = self.connection(client.token) {

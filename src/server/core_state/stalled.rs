@@ -104,8 +104,8 @@ impl CoreState {
         let Watches { unlogged, logged, .. } = &mut self.watches;
         if *unlogged > 0 && self.now.since(*logged) >= LOGGED_EVERY {
             log::warn!(
-                "connection memory is used up, or half of --memory waits to be read: closed {unlogged} \
-                 connections that held some and moved nothing for a second (--connection-memory raises it)"
+                "out of connection memory, or half of --memory waits to be read: closed {unlogged} stalled \
+                 connections (see --connection-memory)"
             );
             (*unlogged, *logged) = (0, self.now);
         }
@@ -158,8 +158,10 @@ fn progress(connection: &Connection) -> Option<Progress> {
     let is_incomplete = !connection.pending.is_empty()
         || connection.session.transaction_bytes() > 0
         || connection.transport.unread_bytes() > 0;
-    // Whoever sends faster than its rate allows has chosen to wait.
-    let is_free = !connection.is_stalled() || connection.lists.contains(List::Throttled);
+    // Whoever sends faster than its rate allows, or behind a blocking command, has chosen to wait.
+    let has_chosen =
+        [List::Throttled, List::Blocked].into_iter().any(|list| connection.lists.contains(list));
+    let is_free = !connection.is_stalled() || has_chosen;
     let receives = connection.session.is_receiving_value() || (is_incomplete && is_free);
     let waits_for_us = connection.lists.contains(List::AwaitingUploadRoom);
     if waits_for_us || connection.is_aborted() || !(connection.out.is_sending() || receives) {
