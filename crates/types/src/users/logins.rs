@@ -24,7 +24,7 @@ const SOURCES_MAX: usize = 4096;
 /// Different passwords that may wait for their slow hashes; a further one is refused.
 const VERIFICATIONS_MAX: usize = 64;
 
-/// The users of a node, and the wrong logins of late.
+/// The users of a node, and their recent wrong logins.
 pub struct Logins {
     users: Users,
     wrong: HashMap<Option<IpAddr>, Tried, ahash::RandomState>,
@@ -57,7 +57,7 @@ pub enum LoginRefusal {
     Wrong,
     /// Too many different ones came from this address: nothing was compared.
     TooMany,
-    /// Too many passwords wait to be verified: nothing was compared.
+    /// Too many passwords wait to be verified. It counts as a wrong one, but may be tried again.
     Busy,
     /// The user has as many connections as it may, or is far above its rate.
     OverQuota,
@@ -139,18 +139,28 @@ impl Logins {
         let (hashes, password) = (self.users.slow_hashes(credentials.user), credentials.password);
         if outcome.is_some() && !hashes.is_empty() && password.len() <= PASSWORD_BYTES_MAX {
             if self.verifications.len() >= VERIFICATIONS_MAX {
+                // It has been compared with the passwords that are known, so it was a guess. Under another hash
+                // it does not pass for one that was found wrong.
+                let unverified = blake3::hash(attempt.hash.as_bytes());
+                if !tried.contains(&unverified) {
+                    self.note_wrong(source, unverified, now);
+                }
                 return Some(Err(LoginRefusal::Busy));
             }
             let (attempt, password) = (attempt.clone(), password.to_vec().into());
             self.verifications.push_back(Verification { attempt, password, hashes });
         }
         // It counts as wrong until it is found right, so that one address cannot fill the queue.
+        self.note_wrong(source, attempt.hash, now);
+        self.outcome(&attempt)
+    }
+
+    fn note_wrong(&mut self, source: Option<IpAddr>, hash: blake3::Hash, now: Instant) {
         if self.wrong.len() >= SOURCES_MAX && !self.wrong.contains_key(&source) {
             self.wrong.clear();
         }
         let first = || Tried { since: now, hashes: Vec::new() };
-        self.wrong.entry(source).or_insert_with(first).hashes.push(attempt.hash);
-        self.outcome(&attempt)
+        self.wrong.entry(source).or_insert_with(first).hashes.push(hash);
     }
 
     /// What has come of an attempt that was checked; `None` while it is being verified.
@@ -243,6 +253,17 @@ mod tests {
             assert_eq!(
                 outcome,
                 (guess == VERIFICATIONS_MAX as u8).then_some(Err(LoginRefusal::Busy))
+            );
+        }
+        for guess in 0..=WRONG_LOGINS_MAX as u8 {
+            let refusal = if guess < WRONG_LOGINS_MAX as u8 {
+                LoginRefusal::Busy
+            } else {
+                LoginRefusal::TooMany
+            };
+            assert_eq!(
+                log_in(&mut logins, &format!("guess {guess}"), "10.0.2.1", NOW),
+                Err(refusal)
             );
         }
         drop(logins.replace(users));
