@@ -59,7 +59,14 @@ pub(crate) fn parse_toml(bytes: &[u8]) -> Result<Users, String> {
     for (name, Entry { passwords, rules }) in file.users {
         if !passwords.iter().all(|hash| is_hash(hash)) {
             let fix = "make one with `ringlane hash-password`";
-            return Err(format!("has a password of {name:?} that is no Argon2 hash: {fix}"));
+            return Err(format!(
+                "has a password of {name:?} that is no Argon2 hash of at most 1 GiB and 16 passes: {fix}"
+            ));
+        }
+        if name.contains(':') {
+            return Err(format!(
+                "cannot have the user {name:?}: HTTP takes a colon for the end of the name"
+            ));
         }
         let mut rights = Rights::NONE;
         for (rule, number) in rules.split_whitespace().zip(1..) {
@@ -74,8 +81,10 @@ pub(crate) fn parse_toml(bytes: &[u8]) -> Result<Users, String> {
 
 fn is_hash(text: &str) -> bool {
     PasswordHash::new(text).is_ok_and(|hash| {
+        // Any stranger can have it computed.
+        let is_affordable = |cost: Params| cost.m_cost() <= 1 << 20 && cost.t_cost() <= 16;
         let is_argon2 = Algorithm::try_from(hash.algorithm).is_ok();
-        is_argon2 && hash.hash.is_some() && Params::try_from(&hash).is_ok()
+        is_argon2 && hash.hash.is_some() && Params::try_from(&hash).is_ok_and(is_affordable)
     })
 }
 
