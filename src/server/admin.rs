@@ -191,6 +191,8 @@ impl Admin {
             }
             self.note_progress(socket);
             input.drain(..used);
+            // This executor also gossips.
+            glommio::executor().yield_task_queue_now().await;
         }
     }
 

@@ -60,6 +60,9 @@ pub struct Node {
     /// What clients of Redis' cluster mode are told of them.
     slot_map: Mutex<Option<Arc<SlotMap>>>,
     verbosity: AtomicU32,
+    /// Wrong logins and refused requests on the admin port that no core has counted yet.
+    pub(super) admin_auth_errors: AtomicU64,
+    pub(super) admin_denials: AtomicU64,
     /// The bits of [`KeyspaceEvents`].
     keyspace_events: AtomicU16,
     flushed_at_millis: AtomicU64,
@@ -108,6 +111,8 @@ impl Node {
             members: Mutex::new(None),
             slot_map: Mutex::new(None),
             verbosity,
+            admin_auth_errors: AtomicU64::new(0),
+            admin_denials: AtomicU64::new(0),
             keyspace_events,
             flushed_at_millis: AtomicU64::new(0),
             leaving: AtomicBool::new(false),

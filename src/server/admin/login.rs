@@ -4,11 +4,15 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use log::Level;
 
 use super::Admin;
 use crate::server::audit::AuditEvent;
 use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
 use ringlane_protocol::MemcachedCommand;
+use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::{Credentials, DEFAULT_USER, User};
 
 /// What its connection tells about a client.
@@ -46,6 +50,13 @@ impl Admin {
             let event =
                 AuditEvent { reason: denial.name(), command: spec.name, user: user.name.clone() };
             self.node.audit().note(event, 1, self.node.clock.now());
+            self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
+            let line = format_args!(
+                "refused {} of user {} on the admin port",
+                spec.name,
+                user.name.escape_ascii()
+            );
+            self.node.log(Level::Warn, LogKind::Denial, &user.name, line);
             HttpResponse::text(
                 HttpStatus::Forbidden,
                 &format!("this needs the rule +{}", spec.name),
@@ -69,7 +80,10 @@ impl Admin {
             outcome = verified();
         }
         outcome?
-            .inspect_err(|why| node.note_refused_login(credentials.user, Some(source), *why))
+            .inspect_err(|why| {
+                node.admin_auth_errors.fetch_add(1, Ordering::Relaxed);
+                node.note_refused_login(credentials.user, Some(source), *why);
+            })
             .ok()
     }
 }

@@ -167,6 +167,13 @@ impl CoreState {
         }
     }
 
+    /// Adds the refusals of the admin port, which has no counters of its own, to those of this core.
+    pub(in crate::server) fn count_admin_refusals(&mut self) {
+        use std::sync::atomic::Ordering::Relaxed;
+        self.counters.auth_errors += self.node.admin_auth_errors.swap(0, Relaxed);
+        self.counters.access_denials += self.node.admin_denials.swap(0, Relaxed);
+    }
+
     /// Plans a subcommand of ACL.
     pub(super) fn plan_acl(&mut self, query: AclQuery<'_>, index: u32) -> CommandPlan {
         let mut answer = Vec::new();
