@@ -82,7 +82,7 @@ fn every_job_of_a_queue_is_done_once() {
                 })
             })
             .collect();
-        for producer in 0..3 {
+        let producers = [0, 1, 2].map(|producer| {
             let server = &server;
             scope.spawn(move || {
                 let mut client = server.connect();
@@ -99,13 +99,12 @@ fn every_job_of_a_queue_is_done_once() {
                         client.line();
                     }
                 }
-            });
-        }
+            })
+        });
+        producers.into_iter().for_each(|producer| producer.join().expect("no panic"));
         let mut last = server.connect();
         let begun = Instant::now();
-        while ask(&mut last, &["EXISTS", "urgent", "usual", "rest"]) != [":0"]
-            || begun.elapsed() < Duration::from_secs(3)
-        {
+        while ask(&mut last, &["EXISTS", "urgent", "usual", "rest"]) != [":0"] {
             assert!(begun.elapsed() < Duration::from_secs(60), "jobs are left");
             std::thread::sleep(Duration::from_millis(20));
         }

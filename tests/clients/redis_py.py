@@ -43,8 +43,8 @@ def transactions(client):
     for key, value in pairs.items():
         pipeline.set(key, value, ex=100)
     assert pipeline.execute() == [True] * len(pairs)
-    assert client.pipeline().get("key7").mget("key1", "key2").delete("key1").ttl("key2").execute() == [
-        b"7", [b"1", b"2"], 1, 100]
+    *answers, ttl = client.pipeline().get("key7").mget("key1", "key2").delete("key1").ttl("key2").execute()
+    assert answers == [b"7", [b"1", b"2"], 1] and 70 < ttl <= 100
 
     def double(pipeline):
         value = int(pipeline.get("key3"))
