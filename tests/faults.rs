@@ -140,7 +140,7 @@ fn an_endless_line_closes_the_connection() {
         client.socket().set_write_timeout(patience).expect("a timeout");
         // 32 MiB without an end of line: more than any limit.
         let taken = (0..512).take_while(|_| client.try_send(&chunk)).count();
-        assert!(taken < 512, "{start:?}: an endless line is read for ever");
+        assert!(taken < 512, "{start:?}: an endless line is read forever");
         client.rest();
         witness.goes_on();
     }

@@ -136,7 +136,7 @@ fn signals_that_ask_for_the_end_end_it_in_order() {
 fn signals_that_ask_for_what_it_does_not_offer_do_not_end_it() {
     let mut node = Node::start(&scratch("ignored"));
     let ignored = "SIGUSR2 ignored: settings change only with a restart";
-    let nothing_to_read = "nothing to read again: there is no --auth-file";
+    let nothing_to_read = "nothing to reload: there is no --auth-file";
     for (signal, answer) in [("HUP", nothing_to_read), ("USR2", ignored), ("HUP", nothing_to_read)]
     {
         node.signal(signal);

@@ -11,7 +11,7 @@
 //! ~:100                        only this server answers so
 //! 2> PUBLISH channel message   a command of another client
 //! <                            the next message, for which nobody asks
-//! ! sleep 1.1                  wait for so many seconds
+//! ! sleep 1.1                  wait for this many seconds
 //! ! version 3                  HELLO 3, whose answer describes the server
 //! ! quiet PING                 a command that is not answered
 //! ```

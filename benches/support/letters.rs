@@ -24,7 +24,7 @@ impl Default for Letters {
 }
 
 impl Letters {
-    /// Adds a message of so many bytes, which the caller writes.
+    /// Adds a message of this many bytes, which the caller writes.
     #[inline]
     pub fn add(&mut self, sequence: u32, bytes: usize) -> &mut [u8] {
         let start = self.used;

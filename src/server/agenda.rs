@@ -42,7 +42,7 @@ impl Agenda {
         }
     }
 
-    /// Has connections receive again: all that lack a receive, and those that have sent much up to so many
+    /// Has connections receive again: all that lack a receive, and those that have sent much up to this many
     /// bytes.
     pub(super) fn resume_receives(
         &mut self,

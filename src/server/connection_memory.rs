@@ -173,7 +173,7 @@ impl ConnectionMemory {
         (self.total_held(), self.peak.get())
     }
 
-    /// So many 32nds of the share, in bytes.
+    /// This many 32nds of the share, in bytes.
     #[inline]
     fn part(&self, part: usize) -> usize {
         self.share / 32 * part

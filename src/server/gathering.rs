@@ -13,7 +13,7 @@ use ringlane_types::time::Instant;
 
 /// A core that is busy for more than this part of its time, in percent, finds enough without waiting.
 const BUSY_PERCENT_MAX: u32 = 80;
-/// At most one in so many active connections is waited for.
+/// At most one in this many active connections is waited for.
 const CONNECTIONS_PER_ARRIVAL: u32 = 4;
 /// For fewer the timer costs more than the wake-ups that it saves.
 const ARRIVALS_MIN: u32 = 2;
@@ -49,7 +49,7 @@ impl Gathering {
             && effort.shared_requests == last.shared_requests;
     }
 
-    /// How to sleep after a millisecond in which so many connections were `active`.
+    /// How to sleep after a millisecond in which this many connections were `active`.
     #[inline]
     pub(super) fn wait_limit(&self, active: u32) -> WaitLimit {
         let likely = active * self.limit.subsec_micros() / 2000;

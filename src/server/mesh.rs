@@ -121,7 +121,7 @@ pub fn build(
 /// Maximum bytes of requests and answers that a turn serves for other cores, and of answers that it
 /// accepts: copying them takes a good part of a millisecond. The rest waits for the next turn.
 const TURN_BYTES: usize = 256 << 10;
-/// An answer counts as this many bytes at least: so many are copied in the time that it takes.
+/// An answer counts as this many bytes at least: this many are copied in the time that it takes.
 const ANSWER_BYTES_MIN: usize = 128;
 /// Maximum requests of other cores per turn, including the work of their evictions and moves.
 const REQUESTS_PER_TURN: usize = 2048;

@@ -492,7 +492,7 @@ impl Drop for NetRing {
         let pinned = self.sends.iter().any(|send| !send.output.pinned.is_empty());
         if self.fills > 0 || pinned {
             // The ring must not outlive the items that its caller frees next.
-            log::error!("the kernel does not let go of items in flight; the process ends");
+            log::error!("the kernel has not released in-flight buffers; exiting");
             std::process::abort();
         }
         let _ = self.queue.submitter().unregister_buf_ring(BUFFER_GROUP);

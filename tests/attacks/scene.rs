@@ -265,7 +265,7 @@ impl Scene {
         stream
     }
 
-    /// So many of them, to both cores in turn.
+    /// This many of them, to both cores in turn.
     pub fn connect_many(&self, count: usize) -> Vec<TcpStream> {
         (0..count).map(|i| self.connect(i % 2)).collect()
     }

@@ -24,7 +24,7 @@ def until(holds, seconds, what):
 
 @contextlib.contextmanager
 def cluster(binary, copies, write=None, read=None, count=3):
-    """Nodes that keep so many copies of each key; `redis_port` is where they take cluster-aware clients."""
+    """Nodes that keep this many copies of each key; `redis_port` is where they take cluster-aware clients."""
     links = [free_port() for _ in range(count)]
     join = ",".join(f"127.0.0.1:{port}" for port in links)
     quorums = ["--replicas", str(copies), "--write-quorum", str(write or 1), "--read-quorum", str(read or 1)]

@@ -74,7 +74,7 @@ impl Steps {
         Self { end, acknowledged, clients }
     }
 
-    /// Waits until so many steps more have been acknowledged.
+    /// Waits until this many steps more have been acknowledged.
     pub fn run_for_steps(&self, count: u64) {
         let target = self.acknowledged.load(Ordering::Relaxed) + count;
         let begun = Instant::now();

@@ -226,7 +226,7 @@ impl Load {
         load
     }
 
-    /// Waits until so many requests more have been answered.
+    /// Waits until this many requests more have been answered.
     pub fn run_for_requests(&self, count: u64) {
         let target = self.progress.load(Ordering::Relaxed) + count;
         let begun = Instant::now();

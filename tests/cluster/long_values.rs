@@ -53,7 +53,7 @@ fn keys_of(cluster: &Cluster, node: usize, count: usize) -> Vec<String> {
     keys
 }
 
-/// What so many connections to `node` are answered that ask at once.
+/// What this many connections to `node` are answered that ask at once.
 fn at_once<T: Send>(
     node: &Node,
     count: usize,
@@ -144,7 +144,7 @@ fn narrow(node: &Node) -> Client {
     Client::new(TcpStream::from(socket))
 }
 
-/// Clients of node 0 that ask for so many long values of others and read nothing; then two of them
+/// Clients of node 0 that ask for this many long values of others and read nothing; then two of them
 /// read all.
 fn leave_unread(cluster: &mut Cluster, keys: &[String]) {
     const CLIENTS: usize = 8;

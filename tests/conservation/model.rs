@@ -17,7 +17,7 @@ const CANDIDATES_MAX: usize = 300;
 const ITEM_BYTES_MAX: usize = 1 << 20;
 pub const VALUE_BYTES_MAX: usize = ITEM_BYTES_MAX - 1024;
 
-/// A part of a value: so many bytes of the stream of one version.
+/// A part of a value: this many bytes of the stream of one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
     pub version: u32,
@@ -84,7 +84,7 @@ pub struct Held {
     pub life: Option<(Instant, Instant)>,
 }
 
-/// What is asked for. Times to live are in seconds; 0 is for ever.
+/// What is asked for. Times to live are in seconds; 0 is forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Get,

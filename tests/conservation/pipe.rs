@@ -112,7 +112,7 @@ impl Pipe {
         }
     }
 
-    /// Exactly so many bytes.
+    /// Exactly this many bytes.
     pub fn take(&mut self, count: usize) -> Vec<u8> {
         let bytes = self.await_bytes(count)[..count].to_vec();
         self.consume(count);

@@ -31,7 +31,7 @@ const BURST_BYTES: u64 = 1_500_000;
 /// those of bursts.
 const CHANGING_BYTES_MAX: usize = 8 << 20;
 const BURSTS_BYTES_MAX: usize = 200 << 20;
-/// Every so many keys is a counter.
+/// Every this many keys is a counter.
 const COUNTER_EVERY: u32 = 8;
 
 /// What all clients of a phase share with the one who leads them.

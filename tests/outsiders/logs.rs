@@ -99,7 +99,7 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
 
 /// Connections that the node of the next test may have, and what it demands besides.
 const CONNECTIONS_MAX: u64 = 40;
-/// What `ringlane` asks for with so many connections, one core, links and an admin port.
+/// What `ringlane` asks for with this many connections, one core, links and an admin port.
 const FILES_MAX: u64 = CONNECTIONS_MAX + 64 + 96 + 24 + 2 + 256;
 
 #[test]

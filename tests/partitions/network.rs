@@ -44,7 +44,7 @@ fn run_with_input(line: &str, input: &str) -> Result<(), String> {
 }
 
 impl Network {
-    /// A bridge and so many hosts. `None` where that cannot be had, which is said aloud.
+    /// A bridge and this many hosts. `None` where that cannot be had, which is said aloud.
     pub fn of(hosts: usize) -> Option<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         if !rustix::process::geteuid().is_root() {
@@ -119,7 +119,7 @@ impl Network {
         self.rules(to, &rule).expect("the table is there");
     }
 
-    /// From now on so many of a hundred packets between hosts are lost at random.
+    /// From now on this many of a hundred packets between hosts are lost at random.
     pub fn lose_percent(&self, percent: u32) {
         for host in 0..self.hosts {
             let chance = format!("numgen random mod 100 < {percent} drop");

@@ -9,7 +9,7 @@ use ringlane_types::users::Credentials;
 
 use super::*;
 
-/// Checks whether a user and a key are refused, for so many keys that each shard of two nodes is likely to have one.
+/// Checks whether a user and a key are refused, for this many keys that each shard of two nodes is likely to have one.
 fn check(spec: &CommandSpec, is_refused: impl Fn(&str, &[u8]) -> bool) {
     for (user, prefix, expected) in cases(spec) {
         for key in (0..12).map(|number| format!("{prefix}{number}")) {

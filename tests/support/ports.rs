@@ -14,7 +14,7 @@ pub fn free_port() -> u16 {
     free_ports(1)
 }
 
-/// The first of so many in a row.
+/// The first of this many in a row.
 pub fn free_ports(count: u32) -> u16 {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     // Other processes begin elsewhere.

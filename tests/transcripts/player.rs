@@ -10,7 +10,7 @@
 //! <~ STAT cmd_get 5           lines answered up to this one, which comes before `END`
 //! <r VERSION \*               only this server answers so (also >r and >>r)
 //! <m VERSION 1.6.\*           only memcached 1.6.18 does, which is older than what we follow
-//! ! sleep 1.1                 wait for so many seconds
+//! ! sleep 1.1                 wait for this many seconds
 //! ! close                     the server has closed the connection, without further answers
 //! ! on b                      go on with another connection, which is opened at its first use
 //! ! leave                     do not check the end of this section

@@ -19,12 +19,12 @@ impl CollectionContext {
         8 * self.answer_bytes_max.max(1 << 20)
     }
 
-    /// Refuses to look up or remove so many elements, or blocks, one by one.
+    /// Refuses to look up or remove this many elements, or blocks, one by one.
     pub(crate) fn check_count(&self, count: usize) -> Outcome {
         if count > self.budget_bytes() / SINGLED_BYTES { Err(MANY_ELEMENTS) } else { Ok(()) }
     }
 
-    /// Refuses to search on after so many bytes.
+    /// Refuses to search on after this many bytes.
     pub(crate) fn check_searched(&self, bytes: usize) -> Outcome {
         if bytes > self.budget_bytes() { Err(MANY_ELEMENTS) } else { Ok(()) }
     }

@@ -6,7 +6,7 @@ pub struct BlockId(pub u32);
 
 /// Blocks of memory. Nothing moves during an operation.
 pub trait Memory {
-    /// A block with room for at least so many bytes. `None` without memory.
+    /// A block with room for at least this many bytes. `None` without memory.
     fn allocate(&mut self, bytes: usize) -> Option<BlockId>;
     /// Gives a block back.
     fn free(&mut self, block: BlockId);

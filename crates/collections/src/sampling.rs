@@ -55,7 +55,7 @@ impl<M: Memory> Run<'_, '_, M> {
         index
     }
 
-    /// Draws so many different elements, or all, in order (Floyd's algorithm).
+    /// Draws this many different elements, or all, in order (Floyd's algorithm).
     pub(crate) fn draw_different(&mut self, count: usize) -> Outcome {
         let bound = self.collection.count();
         let count = count.min(bound);

@@ -481,7 +481,7 @@ impl Sequence {
         });
     }
 
-    /// Removes so many bytes, which are so many elements of one block.
+    /// Removes this many bytes, which are this many elements of one block.
     fn cut(&mut self, cursor: Cursor, (bytes, count): (usize, usize), memory: &mut impl Memory) {
         if self.is_packed() {
             self.splice_packed(cursor.at..cursor.at + bytes, b"");

@@ -16,7 +16,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 
-/// So many bytes of an element count as one: copying is cheaper than finding.
+/// This many bytes of an element count as one: copying is cheaper than finding.
 const COPIED_BYTES: usize = 4;
 /// Members of a sorted set that are removed together.
 const RANKS_AT_ONCE: usize = 16;
@@ -34,14 +34,14 @@ impl<M: Memory> Run<'_, '_, M> {
         }
     }
 
-    /// Counts elements that were handled one by one, with so many bytes. True if the slice is over.
+    /// Counts elements that were handled one by one, with this many bytes. True if the slice is over.
     fn spend(&mut self, elements: usize, bytes: usize) -> bool {
         self.time_left =
             self.time_left.saturating_sub(elements * SINGLED_BYTES + bytes / COPIED_BYTES);
         self.time_left == 0 && self.context.pace == Pace::Sliced
     }
 
-    /// Pauses before so many elements are handled one by one, unless there is time for all or a slice is wanted.
+    /// Pauses before this many elements are handled one by one, unless there is time for all or a slice is wanted.
     pub(crate) fn expect(&self, elements: usize) -> Outcome {
         match self.context.pace {
             Pace::IfShort if elements > SLICE_ELEMENTS => Err(PAUSED),

@@ -2,7 +2,7 @@
 
 use crate::memory::{BlockId, Memory};
 
-/// Blocks of the heap, so many of them.
+/// Blocks of the heap, this many of them.
 #[derive(Debug)]
 pub(crate) struct Heap {
     blocks: Vec<Option<Vec<u8>>>,

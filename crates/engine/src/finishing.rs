@@ -4,7 +4,7 @@ use crate::PrefixCounters;
 use ringlane_types::request::{Operation, Request, Response};
 
 /// The final stage of every answer before it leaves the core that executed its request, for any
-/// requester: the one place where options act on answers.
+/// requester. Answers that the coordinator gives later get the same in [`Engine::take_answers`](crate::Engine::take_answers).
 #[derive(Default)]
 pub struct Finishing {
     /// Counts by key prefix, once `stats detail` has been on.

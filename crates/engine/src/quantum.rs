@@ -10,7 +10,7 @@ const INPUT_BYTES: usize = 512;
 /// The same for answers that need no key, such as COMMAND's: they are composed and copied.
 const ANSWER_BYTES: usize = 16;
 
-/// What so many bytes of requests count besides the requests themselves.
+/// What this many bytes of requests count besides the requests themselves.
 pub(crate) fn of_input(bytes: usize) -> u32 {
     (bytes / INPUT_BYTES) as u32
 }

@@ -134,7 +134,7 @@ enum Verdict {
     Performed,
     /// Nothing was done: a watched key has changed.
     Changed,
-    /// Nothing was done: its answers may need so many bytes.
+    /// Nothing was done: its answers may need this many bytes.
     NeedsRoom(usize),
     /// Nothing was done: not all of it can be performed here, in a cluster.
     Elsewhere,
@@ -260,7 +260,7 @@ impl Transaction {
         responses.find(|response| !matches!(response, Response::Stored { .. }))
     }
 
-    /// Makes it ready to travel, with room for so many bytes of answers.
+    /// Makes it ready to travel, with room for this many bytes of answers.
     fn start(&mut self, room: usize) {
         (self.due, self.phase, self.position, self.number) = (0, Phase::Locking, 0, 0);
         (self.verdict, self.room, self.expected_bytes) = (Verdict::Performed, room, 0);

@@ -18,7 +18,7 @@ pub enum RespQuery<'b> {
     /// CLIENT LIST and CLIENT KILL, with valid arguments of
     /// [`ClientFilter::read`](crate::resp::ClientFilter::read).
     Clients(ClientAction, Arguments<'b>),
-    /// CLIENT PAUSE: the requests of all clients wait for so many milliseconds. CLIENT UNPAUSE: for none.
+    /// CLIENT PAUSE: the requests of all clients wait for this many milliseconds. CLIENT UNPAUSE: for none.
     Pause(u32),
     /// CONFIG GET: settings whose names match one of these patterns.
     Config(Arguments<'b>),
@@ -79,7 +79,7 @@ pub enum AclQuery<'b> {
     Set(&'b [u8], Arguments<'b>),
     /// Removes these users.
     Delete(Arguments<'b>),
-    /// So many of the latest refusals.
+    /// This many of the latest refusals.
     Log(usize),
     /// Forgets them.
     ResetLog,
@@ -118,7 +118,7 @@ pub struct PopQuery<'b> {
     pub database: Database,
     /// The keys.
     pub keys: Arguments<'b>,
-    /// How long to wait, in milliseconds; 0 for ever.
+    /// How long to wait, in milliseconds; 0 forever.
     pub millis: u64,
 }
 
@@ -154,7 +154,7 @@ pub enum ClusterQuery<'b> {
     Failures(&'b [u8]),
     /// COUNTKEYSINSLOT: the number of a database's keys in a slot, as far as the node has them.
     KeyCount(Database, u16),
-    /// GETKEYSINSLOT: so many of these keys at most.
+    /// GETKEYSINSLOT: this many of these keys at most.
     Keys(Database, u16, u32),
 }
 

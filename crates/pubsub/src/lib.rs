@@ -237,7 +237,7 @@ impl PubSub {
         self.maintain();
     }
 
-    /// Removes subscriptions and messages of those that have left, so many at a time. True if there are
+    /// Removes subscriptions and messages of those that have left, this many at a time. True if there are
     /// more.
     pub fn maintain(&mut self) -> bool {
         self.drop_messages();

@@ -14,7 +14,7 @@ const SLOT_BITS: u32 = 14;
 /// Bits of a point below its slot.
 const BITS_BELOW: u32 = u32::BITS - SLOT_BITS;
 
-/// Tables of CRC-16/XMODEM: what a byte contributes that is followed by so many others.
+/// Tables of CRC-16/XMODEM: what a byte contributes that is followed by this many others.
 const TABLES: [[u16; 256]; 8] = tables();
 
 const fn tables() -> [[u16; 256]; 8] {

@@ -83,7 +83,7 @@ impl Shard {
         self.copy_spans(from.as_slice(), &to);
     }
 
-    /// Notes that so many bytes were copied within the shard: long values take a good part of a turn.
+    /// Notes that this many bytes were copied within the shard: long values take a good part of a turn.
     pub(super) fn count_copied(&mut self, bytes: usize) {
         self.work = self.work.wrapping_add((bytes / COPIED_BYTES_PER_WORK) as u32);
     }

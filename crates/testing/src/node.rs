@@ -195,7 +195,7 @@ impl TestNode {
         }
     }
 
-    /// From now on there is connection memory for answers of so many bytes.
+    /// From now on there is connection memory for answers of this many bytes.
     pub fn admit_answers(&mut self, bytes_max: usize) {
         self.in_transit.answer_bytes_max = bytes_max;
     }

@@ -18,7 +18,7 @@ pub const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// Most passwords that rules or slow hashes give one user.
 const PASSWORDS_MAX: usize = 8;
-/// With so many users, no command makes another.
+/// With this many users, no command makes another.
 const USERS_MAX: usize = 1024;
 
 /// What a client says to be let in.

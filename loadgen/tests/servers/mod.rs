@@ -15,7 +15,7 @@ use socket2::{Domain, Socket, Type};
 pub enum Manner {
     /// Not at all.
     Honest,
-    /// It says STORED and keeps the first value of a key for ever.
+    /// It says STORED and keeps the first value of a key forever.
     Stale,
     /// A get is answered with another key's value under the key asked for.
     Swapped,
@@ -25,9 +25,9 @@ pub enum Manner {
     Foreign,
     /// It reads and never answers.
     Mute,
-    /// It closes every connection after so many requests.
+    /// It closes every connection after this many requests.
     Closes(u32),
-    /// It dies, connections and all, after so many requests.
+    /// It dies, connections and all, after this many requests.
     DiesAfter(u32),
     /// Every set is refused.
     Full,

@@ -201,7 +201,7 @@ fn whoever_is_refused_although_nothing_is_held_is_tried_again() {
     // They may have left since they were counted.
     memory.set_waiters(Waiters { answers: false, uploads: true });
     assert!(!memory.admits_upload(1, &mut charges[1], 8 * MIB));
-    assert!(memory.take_freed(), "or it would wait for ever");
+    assert!(memory.take_freed(), "or it would wait forever");
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub(super) struct Waits {
     bytes: usize,
     /// Those whose wait is to be ended.
     over: Vec<u64>,
-    /// Those that wait for so many bytes of connection memory, to take a long element.
+    /// Those that wait for this many bytes of connection memory, to take a long element.
     for_room: BTreeMap<u64, u32>,
     queues: queues::Queues,
     /// Questions about keys that a transaction has for a moment. They are asked again once in each turn: as

@@ -19,7 +19,7 @@ pub enum WaitLimit {
     Endless,
     /// Until something completes, but no longer than this.
     Until(Duration),
-    /// Until so many have completed, but no longer than this.
+    /// Until this many have completed, but no longer than this.
     Several(u32, Duration),
 }
 

@@ -27,7 +27,7 @@ fn a_ring_that_was_rung_and_not_looked_at_goes_away() {
         drop(net);
         gone.send(()).expect("the test waits");
     });
-    going.recv_timeout(Duration::from_secs(10)).expect("its bell is not listened to for ever");
+    going.recv_timeout(Duration::from_secs(10)).expect("its bell is not listened to forever");
 }
 
 /// Turns the ring until `enough` says so of the events so far.

@@ -14,7 +14,7 @@ const NOTE: u8 = 3;
 const GOODBYE: u8 = 4;
 /// Payloads of the records of a write, in turn.
 const PAYLOAD_BYTES: [usize; 5] = [1, 61, 3, 255, 7];
-/// After so many records with data the server has something to say.
+/// After this many records with data the server has something to say.
 const NOTED_RECORDS: u32 = 50;
 
 /// One end of a scrambled connection.

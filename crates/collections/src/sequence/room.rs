@@ -6,7 +6,7 @@ use crate::layout::text;
 use crate::memory::{BlockId, Memory, NoMemory};
 
 impl Sequence {
-    /// Makes room for an element of so many bytes at a cursor, or says where else it can stand. Perhaps not
+    /// Makes room for an element of this many bytes at a cursor, or says where else it can stand. Perhaps not
     /// enough yet.
     pub(super) fn make_room(
         &mut self,
@@ -160,7 +160,7 @@ impl Sequence {
     }
 }
 
-/// Whether a block is moved to a larger one for an element of so many bytes: several long ones share one.
+/// Whether a block is moved to a larger one for an element of this many bytes: several long ones share one.
 fn widens(block: &Block, more: usize) -> bool {
     let wide = more > BLOCK_BYTES / 4 && block.bytes as usize + more <= 4 * BLOCK_BYTES;
     block.count == 0 || wide

@@ -75,7 +75,7 @@ enum Purpose {
 enum Stage {
     /// It is being put together.
     Planning(Box<Transaction>),
-    /// It can begin when there is room for so many bytes of answers.
+    /// It can begin when there is room for this many bytes of answers.
     AwaitingRoom(Box<Transaction>, usize),
     /// It travels.
     Away,

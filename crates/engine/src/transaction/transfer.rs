@@ -48,7 +48,7 @@ pub(super) struct Transfer {
     outcome: TransferOutcome,
     /// What answers it instead, encoded: a store that has failed, or what is stored nowhere.
     response: Option<Vec<u8>>,
-    /// What was computed counts as so many requests.
+    /// What was computed counts as this many requests.
     pub(super) work: u32,
 }
 

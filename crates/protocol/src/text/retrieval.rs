@@ -153,7 +153,7 @@ impl Checked {
             return;
         }
         let mut at = self.token_at as usize;
-        // A space ends a key at least once in so many bytes, and where the others are does not matter.
+        // A space ends a key at least once in this many bytes, and where the others are does not matter.
         while input.len() - at > MEMCACHED_KEY_BYTES_MAX + 1 {
             let window = &input[at..=at + MEMCACHED_KEY_BYTES_MAX];
             let Some(space) = memchr::memrchr(b' ', window) else {

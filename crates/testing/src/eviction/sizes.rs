@@ -55,7 +55,7 @@ fn measure(eviction: Eviction, memory_bytes: u64, skew: f64) -> f64 {
 
 #[test]
 fn adaptive_counts_bytes() {
-    for (mebibytes, skew, tolerance) in [(64, 0.99, 1.5), (64, 0.8, 1.5), (16, 0.99, 2.5)] {
+    for (mebibytes, skew, tolerance) in [(64, 0.99, 1.0), (64, 0.8, 1.0), (16, 0.99, 2.5)] {
         let memory_bytes = mebibytes << 20;
         let policies = [Eviction::Adaptive, Eviction::Lru, Eviction::S3Fifo];
         let [adaptive, lru, s3fifo] = policies.map(|policy| measure(policy, memory_bytes, skew));

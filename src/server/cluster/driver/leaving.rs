@@ -35,7 +35,7 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let limit = config.leave_timeout;
     let before = holdings(&driver).await.unwrap_or_default();
     match driver.node.is_draining() {
-        true => log::info!("draining: this node ends when others have copied its items"),
+        true => log::info!("draining: this node exits once its items are copied"),
         false => {
             log::info!("leaving the cluster: other nodes have {limit:?} to copy this node's items");
         }

@@ -33,7 +33,7 @@ const LONG_SLICES_MAX: usize = 16;
 
 /// What is collected from all cores, and what becomes of it.
 pub(super) trait Walk {
-    /// What to ask the present core for: about so many bytes at most, if it can tell long things.
+    /// What to ask the present core for: about this many bytes at most, if it can tell long things.
     fn query(&self, bytes_max: usize) -> CoreQuery;
 
     /// Takes note of a slice, and may leave out some of it.

@@ -18,7 +18,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// A client with one of [`ALL_VERSIONS`], whose records have at most so many bytes.
+    /// A client with one of [`ALL_VERSIONS`], whose records have at most this many bytes.
     fn new(version: usize, record_bytes: Option<usize>) -> Self {
         let authority = authority::Authority::new();
         let file = authority.issue("node");

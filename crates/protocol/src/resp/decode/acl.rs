@@ -28,7 +28,7 @@ impl RespDecoder {
         self.about.as_ref()?.user.as_ref()?.limited_rights()
     }
 
-    /// The refusal of a command of so many `words`, if its user may not give it.
+    /// The refusal of a command of this many `words`, if its user may not give it.
     #[cold]
     pub(super) fn denial<'b>(
         &self,

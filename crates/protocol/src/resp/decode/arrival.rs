@@ -55,7 +55,7 @@ pub(super) enum Scanned {
 }
 
 impl Arrival {
-    /// A line of which so many bytes have no end.
+    /// A line of which this many bytes have no end.
     pub(super) fn of_line(scanned: usize) -> Self {
         Self { scanned: scanned as u32, ..Self::default() }
     }

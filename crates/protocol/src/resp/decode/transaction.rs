@@ -151,7 +151,7 @@ impl RespDecoder {
         self.mode == Mode::Collecting && !command.is_about_transactions()
     }
 
-    /// Keeps a command of so many `words` for EXEC.
+    /// Keeps a command of this many `words` for EXEC.
     pub(super) fn collect<'b>(
         &mut self,
         command: RespCommand,
