@@ -450,3 +450,17 @@ fn lists_for_many_at_once_share_what_memory_there_is() {
     let most = server.peak_rss_bytes();
     assert!(most < before + (8 + 16) * MIB + SLACK || !judges(), "{most} bytes, from {before}");
 }
+
+#[test]
+fn a_core_that_gathers_requests_answers_them_however_few_follow() {
+    let server = Server::start(&["-t", "1", "-m", "64", "--gather", "500"]);
+    let mut clients: Vec<Client> = (0..50).map(|_| server.connect()).collect();
+    let begun = std::time::Instant::now();
+    while begun.elapsed() < Duration::from_secs(2) {
+        // All, so that the core expects several, and then one alone.
+        for count in [50, 1] {
+            clients[..count].iter_mut().for_each(|client| client.send(b"mn\r\n"));
+            clients[..count].iter_mut().for_each(|client| assert_eq!(client.line(), "MN"));
+        }
+    }
+}

@@ -26,6 +26,21 @@ fn ask(client: &mut Client, words: &[&str]) -> Vec<String> {
 }
 
 #[test]
+fn clients_that_wait_with_further_requests_keep_no_long_element_from_others() {
+    let server = Server::start(&["-t", "1", "-m", "64", "--connection-memory", "4MiB"]);
+    let (mut worker, job) = (server.connect(), "j".repeat(20_000));
+    assert_eq!(ask(&mut worker, &["RPUSH", "jobs", &job]), [":1"]);
+    let mut hoarders: Vec<Client> = (0..400).map(|_| server.connect()).collect();
+    hoarders.iter_mut().for_each(|client| client.send(&command(&["BLPOP", "never", "0"])));
+    std::thread::sleep(Duration::from_millis(500));
+    for client in &mut hoarders {
+        client.try_send(&command(&["PING"]).repeat(4500));
+        ask(&mut worker, &["PING"]);
+    }
+    assert_eq!(ask(&mut worker, &["BLPOP", "jobs", "20"]), ["jobs", &job]);
+}
+
+#[test]
 fn who_waits_longest_is_served_first_and_whoever_has_left_loses_nothing() {
     let server = Server::start(&["-t", "2", "-m", "64"]);
     let mut producer = server.connect();

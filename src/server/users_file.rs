@@ -106,3 +106,22 @@ pub(super) fn verifies(hash: &str, password: &[u8]) -> bool {
     let hash = PasswordHash::new(hash).expect("checked when the file was read");
     Argon2::default().verify_password(password, &hash).is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_that_would_exhaust_the_node_and_a_name_with_a_colon_are_refused() {
+        let parse = |name: &str, cost: &str| {
+            let hash = format!("$argon2id$v=19${cost},p=1${0}${0}", "A".repeat(22));
+            parse_toml(format!("[users.{name:?}]\npasswords = [{hash:?}]\nrules = \"\"").as_bytes())
+        };
+        assert!(parse("a", "m=19456,t=2").is_ok());
+        for (name, cost) in
+            [("a", "m=4000000000,t=2"), ("a", "m=19456,t=1000"), ("a:b", "m=19456,t=2")]
+        {
+            assert!(parse(name, cost).is_err(), "{name} {cost}");
+        }
+    }
+}

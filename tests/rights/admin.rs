@@ -30,6 +30,16 @@ fn pages_and_commands_need_a_user_with_their_right() {
         let health = ask("GET /health", login);
         assert_eq!((&health[9..12], health.contains("members")), ("200", status == "200"));
     }
+    let is_counted = |page: &str| {
+        ["auth_errors", "access_denials"]
+            .iter()
+            .all(|name| !page.contains(&format!("ringlane_{name}_total 0")))
+    };
+    let counted = (0..300).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        is_counted(&ask("GET /metrics", "Bearer root:secret"))
+    });
+    assert!(counted, "refusals are counted");
     let cluster = |words: &[&str], login: &str| {
         let flags = ["--admin", &admin, "--login-file", &scene.1.write("login", login)];
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringlane"));

@@ -456,6 +456,24 @@ fn noise_is_ignored() {
 }
 
 #[test]
+fn no_sealed_datagram_is_accepted_with_a_bit_flipped() {
+    use super::envelope::{Kind, Opened};
+    let key = Some(AuthKey::from_file_contents(b"secret").into());
+    let settings = MembershipSettings { key, ..MembershipSettings::new(terms("test")) };
+    let [mut sender, mut receiver] = ["a", "b"].map(|id| {
+        Envelope::new(&settings, NodeKey::of(id), Boot(1), Secret::new([NodeKey::of(id).0; 4]))
+    });
+    let now = Instant::from_millis(1_700_000_000_000);
+    let sealed = sender.seal(Kind::Gossip, address(2), 0, b"some gossip", now);
+    for bit in 0..8 * sealed.len() {
+        let mut changed = sealed.clone();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        assert!(!matches!(receiver.open(&changed, now), Opened::Accepted { .. }), "bit {bit}");
+    }
+    assert!(matches!(receiver.open(&sealed, now), Opened::Accepted { .. }));
+}
+
+#[test]
 fn equal_seeds_and_events_give_equal_effects() {
     let run = || {
         let mut world = cluster(4, chain);
