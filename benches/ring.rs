@@ -13,7 +13,7 @@ use support::{is_measuring, key};
 const KEYS: u64 = 64;
 
 fn nodes(count: usize) -> Vec<RingNode> {
-    (0..count).map(|n| RingNode { id: format!("node-{n}").into(), weight: 1 }).collect()
+    (0..count).map(|n| RingNode::new(format!("node-{n}"), 1)).collect()
 }
 
 fn ring(criterion: &mut Criterion) {

@@ -3,7 +3,8 @@
 //! Every node owns points on a ring of 32 bits, 150 per unit of weight. A key has a position on the
 //! same ring, and its owner is the node of the first point at or after it; the next distinct nodes
 //! clockwise hold its further replicas. A joining node's points split the ranges of all others, so
-//! about 1/N of the keys move to it and none between the others.
+//! about 1/N of the keys move to it and none between the others. Zones and promotions refine this
+//! (`preference`).
 //!
 //! The placement can be computed in any language (`docs/ring-vectors.txt` has test vectors):
 //!
@@ -41,10 +42,12 @@ use ringlane_types::key::hash_tag;
 use xxhash_rust::xxh3::xxh3_64;
 
 mod lanes;
+mod preference;
 mod slots;
 #[cfg(test)]
 mod tests;
 
+use preference::Preference;
 pub use slots::{SLOTS, slot_of, slot_point};
 
 /// Points of a node with weight 1.
@@ -64,6 +67,9 @@ pub const POINTS_MAX: usize = 1 << 22;
 
 /// Longest node id in bytes.
 pub const NODE_ID_BYTES_MAX: usize = 64;
+
+/// Longest name of a zone in bytes.
+pub const ZONE_BYTES_MAX: usize = 32;
 
 /// Minimum number of keys for which hashing side by side is faster than one by one.
 const LANES_KEYS_MIN: usize = 3;
@@ -149,6 +155,17 @@ pub struct RingNode {
     pub id: Box<str>,
     /// Its share relative to others, at most [`WEIGHT_MAX`]. With 0 it has no points, and so no keys.
     pub weight: u32,
+    /// What it may fail together with, such as a rack; empty for nothing.
+    pub zone: Box<str>,
+    /// Of the replicas of a key, that with the highest rank is the owner. 0 unless it was promoted.
+    pub rank: u64,
+}
+
+impl RingNode {
+    /// A node without zone and rank.
+    pub fn new(id: impl Into<Box<str>>, weight: u32) -> Self {
+        Self { id: id.into(), weight, zone: Box::default(), rank: 0 }
+    }
 }
 
 /// The parameters that all nodes must share to compute the same ring.
@@ -206,7 +223,7 @@ impl fmt::Display for RingError {
 
 impl std::error::Error for RingError {}
 
-/// Nodes that store one key, in ring order, the owner first. Never empty.
+/// Nodes that store one key, the owner first. Never empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicas {
     len: u8,
@@ -230,6 +247,8 @@ pub struct Ring {
     nodes: Box<[RingNode]>,
     /// How many of them have points.
     placed: usize,
+    /// The node of each point, which a promotion may have displaced from the head of its list.
+    point_nodes: Box<[NodeIndex]>,
     /// For each value of a point's upper bits, the first row at or after the smallest such point.
     jump_table: Box<[u32]>,
     /// Right shift that leaves a point's upper bits.
@@ -272,9 +291,10 @@ impl Ring {
         let list_len = placed.min(parameters.replicas as usize);
         let stride = 1 + list_len.div_ceil(2);
         let mut rows = Vec::with_capacity((points.len() + 1) * stride);
+        let preference = Preference::new(&nodes, list_len);
         for start in 0..points.len() {
             rows.push(points[start].0);
-            let list = preference_list(&points, start, list_len);
+            let list = preference.list(&points, start);
             for pair in list.chunks(2) {
                 let second = pair.get(1).map_or(0, |node| node.0 as u32);
                 rows.push(pair[0].0 as u32 | second << 16);
@@ -294,6 +314,7 @@ impl Ring {
             parameters,
             nodes: nodes.into_boxed_slice(),
             placed,
+            point_nodes: points.iter().map(|(_, node)| *node).collect(),
             jump_table,
             shift,
             rows: rows.into_boxed_slice(),
@@ -347,19 +368,26 @@ impl Ring {
         Replicas { len: self.list_len, nodes }
     }
 
-    /// All nodes with points, in ring order from `point` on: the preference list, then its
-    /// stand-ins.
-    pub fn walk(&self, point: Point) -> Walk<'_> {
-        Walk { ring: self, row: self.row(point), left: self.placed, seen: [0; NODES_MAX / 64] }
+    /// All nodes with points: the preference list of `point`, then its stand-ins in ring order.
+    pub fn walk(&self, point: Point) -> impl Iterator<Item = NodeIndex> + '_ {
+        let (replicas, row) = (self.replicas(point), self.row(point));
+        let clockwise = self.point_nodes[row..].iter().chain(&self.point_nodes[..row]).copied();
+        let mut seen = [0u64; NODES_MAX / 64];
+        let is_new = move |node: &NodeIndex| {
+            let (word, bit) = (&mut seen[usize::from(node.0) / 64], 1 << (node.0 % 64));
+            std::mem::replace(word, *word | bit) & bit == 0
+        };
+        let listed = replicas.nodes.into_iter().take(replicas.len());
+        listed.chain(clockwise).filter(is_new).take(self.placed)
     }
 
-    /// Each node's share of the ring as owner, in units of 2^-32. The shares add up to 2^32.
+    /// Each node's share of the ring by its points, in units of 2^-32. The shares add up to 2^32.
     pub fn shares(&self) -> Vec<u64> {
         let mut shares = vec![0; self.nodes.len()];
         let points = self.point_count();
         let mut from = self.rows[(points - 1) * self.stride] as i64 - (1 << 32);
-        for row in self.rows[..points * self.stride].chunks_exact(self.stride) {
-            shares[row[1] as u16 as usize] += (row[0] as i64 - from) as u64;
+        for (row, node) in self.rows.chunks_exact(self.stride).zip(&self.point_nodes) {
+            shares[usize::from(node.0)] += (row[0] as i64 - from) as u64;
             from = row[0] as i64;
         }
         shares
@@ -367,14 +395,13 @@ impl Ring {
 
     /// Number of points on the ring.
     pub fn point_count(&self) -> usize {
-        self.rows.len() / self.stride - 1
+        self.point_nodes.len()
     }
 
     /// Point `row` in ring order, with its node; for views and comparisons, not for lookups.
     pub fn point(&self, row: usize) -> (Point, NodeIndex) {
         assert!(row < self.point_count(), "point {row} of {}", self.point_count());
-        let words = &self.rows[row * self.stride..];
-        (Point(words[0]), NodeIndex(words[1] as u16))
+        (Point(self.rows[row * self.stride]), self.point_nodes[row])
     }
 
     /// The row of the first point at or after `point`; the sentinel row when there is none.
@@ -396,34 +423,6 @@ impl fmt::Debug for Ring {
             .field("parameters", &self.parameters)
             .field("nodes", &self.nodes)
             .finish_non_exhaustive()
-    }
-}
-
-/// Iterator over distinct nodes clockwise, see [`Ring::walk`].
-#[derive(Clone)]
-pub struct Walk<'r> {
-    ring: &'r Ring,
-    row: usize,
-    left: usize,
-    seen: [u64; NODES_MAX / 64],
-}
-
-impl Iterator for Walk<'_> {
-    type Item = NodeIndex;
-
-    fn next(&mut self) -> Option<NodeIndex> {
-        while self.left > 0 {
-            // The sentinel is the first row again.
-            let node = NodeIndex(self.ring.rows[self.row * self.ring.stride + 1] as u16);
-            self.row = if self.row >= self.ring.point_count() { 1 } else { self.row + 1 };
-            let (word, bit) = (node.0 as usize / 64, 1u64 << (node.0 % 64));
-            if self.seen[word] & bit == 0 {
-                self.seen[word] |= bit;
-                self.left -= 1;
-                return Some(node);
-            }
-        }
-        None
     }
 }
 
@@ -453,19 +452,4 @@ fn check(parameters: &RingParameters, sorted: &[RingNode]) -> Result<(), RingErr
         return Err(RingError::TooLarge);
     }
     Ok(())
-}
-
-/// The first `len` distinct nodes from point `start` on.
-fn preference_list(points: &[(u32, NodeIndex)], start: usize, len: usize) -> Vec<NodeIndex> {
-    let mut list = Vec::with_capacity(len);
-    let clockwise = points[start..].iter().chain(&points[..start]);
-    for &(_, node) in clockwise {
-        if list.len() == len {
-            break;
-        }
-        if !list.contains(&node) {
-            list.push(node);
-        }
-    }
-    list
 }

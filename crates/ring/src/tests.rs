@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn equal_nodes(names: impl Fn(usize) -> String, count: usize) -> Vec<RingNode> {
-    (1..=count).map(|n| RingNode { id: names(n).into(), weight: 1 }).collect()
+    (1..=count).map(|n| RingNode::new(names(n), 1)).collect()
 }
 
 fn ring_of(replicas: u8, nodes: Vec<RingNode>) -> Ring {
@@ -45,7 +45,7 @@ fn placement_equals_the_published_vectors() {
             ["ring", name, hash, points, replicas, ..] => {
                 let nodes = words[5..].iter().map(|node| {
                     let (id, weight) = node.split_once('=').unwrap();
-                    RingNode { id: id.into(), weight: weight.parse().unwrap() }
+                    RingNode::new(id, weight.parse().unwrap())
                 });
                 let parameters = RingParameters {
                     hash: hash_named(hash),
@@ -152,7 +152,7 @@ fn slots_are_owned_whole_and_by_fair_shares() {
 
 #[test]
 fn a_bad_set_of_nodes_is_refused_by_name() {
-    let node = |id: &str, weight| RingNode { id: id.into(), weight };
+    let node = |id: &str, weight| RingNode::new(id, weight);
     let error = |nodes: Vec<RingNode>| Ring::new(1, RingParameters::default(), nodes).unwrap_err();
     assert_eq!(error(vec![]), RingError::Empty);
     assert_eq!(error(vec![node("a", 1), node("a", 2)]), RingError::Duplicate("a".into()));
@@ -182,7 +182,7 @@ proptest! {
         let nodes: Vec<RingNode> = std::iter::once(first)
             .chain(weights)
             .enumerate()
-            .map(|(n, weight)| RingNode { id: format!("node-{n}").into(), weight })
+            .map(|(n, weight)| RingNode::new(format!("node-{n}"), weight))
             .collect();
         let mut points: Vec<(Point, &str)> = nodes
             .iter()
@@ -219,4 +219,52 @@ proptest! {
         let mirrored = Ring::new(7, parameters, nodes.into_iter().rev()).unwrap();
         prop_assert_eq!(&mirrored.rows, &ring.rows);
     }
+}
+
+/// Nodes `n0`, `n1` and so on in zones of one letter each; `-` is none.
+fn zoned(zones: &str) -> Vec<RingNode> {
+    let node = |(number, zone): (usize, char)| RingNode {
+        zone: zone.to_string().replace('-', "").into(),
+        ..RingNode::new(format!("n{number}"), 1)
+    };
+    zones.chars().enumerate().map(node).collect()
+}
+
+#[test]
+fn no_zone_has_a_second_replica_before_each_has_one() {
+    for (zones, replicas, expected) in [
+        ("aaabbbc", 3, &["abc"][..]),
+        ("aaaab", 3, &["aab"]),
+        ("aaabbb", 3, &["aab", "abb"]),
+        ("aaabbbc", 5, &["aabbc"]),
+        ("aa--", 3, &["--a"]),
+    ] {
+        let (ring, plain) = (ring_of(replicas, zoned(zones)), zoned(&"-".repeat(zones.len())));
+        let plain = ring_of(replicas, plain);
+        for row in 0..ring.point_count() {
+            let point = ring.point(row).0;
+            let zone = |node: &NodeIndex| zones.as_bytes()[usize::from(node.0)];
+            let mut found: Vec<u8> = ring.replicas(point).iter().map(zone).collect();
+            found.sort_unstable();
+            assert!(expected.contains(&str::from_utf8(&found).unwrap()), "{zones}: {found:?}");
+            assert_eq!(ring.owner(point), plain.owner(point), "clients need not know zones");
+            let walked: Vec<_> = ring.walk(point).collect();
+            assert!(walked.len() == zones.len() && walked.starts_with(&ring.replicas(point)));
+        }
+    }
+}
+
+#[test]
+fn a_promoted_node_owns_all_that_it_keeps_and_no_key_moves() {
+    let mut nodes = zoned("-----");
+    let before = ring_of(3, nodes.clone());
+    nodes[2].rank = 1;
+    let after = ring_of(3, nodes);
+    for row in 0..after.point_count() {
+        let point = after.point(row).0;
+        let mut expected = before.replicas(point).to_vec();
+        expected.sort_by_key(|node| *node != NodeIndex(2));
+        assert_eq!((&after.replicas(point)[..], after.walk(point).count()), (&expected[..], 5));
+    }
+    assert_eq!(after.shares(), before.shares());
 }

@@ -151,7 +151,7 @@ mod tests {
 
     fn spread(replicas: u8, items: &[u64]) -> Vec<Part> {
         let parameters = RingParameters { replicas, ..RingParameters::default() };
-        let node = |(id, weight): (&str, u32)| RingNode { id: id.into(), weight };
+        let node = |(id, weight): (&str, u32)| RingNode::new(id, weight);
         let nodes = [("a", 1), ("b", 1), ("c", 2)].map(node);
         let held = |(id, items): (&str, &u64)| (id.to_owned(), Held { items: *items, bytes: 0 });
         let held = ["a", "b", "c"].into_iter().zip(items).map(held).collect();
