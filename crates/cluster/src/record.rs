@@ -21,7 +21,7 @@ use ringlane_types::time::{Deadline, Instant};
 /// The newest write to a key, as one replica knows it.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'r> {
-    /// Its position in the order of writes to the key. Clients see it as the CAS token.
+    /// Its position in the order of writes to the key. Clients see it as the CAS token, unless they chose one.
     pub version: Version,
     /// What was written.
     pub content: Content<'r>,
@@ -45,6 +45,8 @@ pub struct Live<'r> {
     pub flags: u32,
     /// Stored marks of the item: the bits of [`Marks`](ringlane_types::request::Marks).
     pub marks: u8,
+    /// The CAS token, if a client has chosen it (meta E).
+    pub token: Option<u64>,
     /// The value.
     pub value: Value<'r>,
 }
@@ -52,7 +54,7 @@ pub struct Live<'r> {
 impl<'r> Record<'r> {
     /// A value in one piece, without flags or marks.
     pub fn live(version: Version, value: &'r [u8], deadline: Deadline) -> Self {
-        let live = Live { deadline, flags: 0, marks: 0, value: Value::Whole(value) };
+        let live = Live { deadline, flags: 0, marks: 0, token: None, value: Value::Whole(value) };
         Self { version, content: Content::Live(live) }
     }
 
@@ -100,7 +102,7 @@ impl<'r> Record<'r> {
 
 impl Live<'_> {
     fn order(&self, other: &Live<'_>) -> Ordering {
-        let beside = |live: &Live<'_>| (live.deadline, live.flags, live.marks);
+        let beside = |live: &Live<'_>| (live.deadline, live.flags, live.marks, live.token);
         let bytes = |value: &Value<'_>| value.to_vec();
         beside(self)
             .cmp(&beside(other))
@@ -122,6 +124,7 @@ struct Beside {
     deadline: Deadline,
     flags: u32,
     marks: u8,
+    token: Option<u64>,
 }
 
 impl RecordBuf {
@@ -137,8 +140,8 @@ impl RecordBuf {
         self.clear();
         self.version = record.version;
         if let Content::Live(live) = record.content {
-            let Live { deadline, flags, marks, value } = live;
-            self.live = Some(Beside { deadline, flags, marks });
+            let Live { deadline, flags, marks, token, value } = live;
+            self.live = Some(Beside { deadline, flags, marks, token });
             value.parts().for_each(|part| self.value.extend_from_slice(part));
         }
         assert!(self.value.len() == record.value_bytes(), "a copy is complete");
@@ -164,9 +167,13 @@ impl RecordBuf {
     pub fn get(&self) -> Record<'_> {
         let content = match self.live {
             None => Content::Deleted,
-            Some(Beside { deadline, flags, marks }) => {
-                Content::Live(Live { deadline, flags, marks, value: Value::Whole(&self.value) })
-            }
+            Some(Beside { deadline, flags, marks, token }) => Content::Live(Live {
+                deadline,
+                flags,
+                marks,
+                token,
+                value: Value::Whole(&self.value),
+            }),
         };
         Record { version: self.version, content }
     }
@@ -298,7 +305,7 @@ mod tests {
                 let mut record = RecordBuf { version: Version(version), ..Default::default() };
                 if let Some(value) = value {
                     let deadline = Deadline::from_millis(deadline);
-                    record.live = Some(Beside { deadline, flags, marks: 0 });
+                    record.live = Some(Beside { deadline, flags, marks: 0, token: None });
                     record.value = value;
                 }
                 record

@@ -62,8 +62,8 @@ pub trait ReplicaStore {
 
     /// Performs a client's request, whose hash is this node's, on the key's record and appends the
     /// response as encoded by the codec. If the request changes the record, it gets `version`,
-    /// which is newer than the current one and than every flush, whatever token the client asks
-    /// for; a deletion leaves a tombstone, even one caused by a refused store or a deadline in the
+    /// which is newer than the current one, unless the same set made that, and than every flush, beside any token that the client
+    /// asks for; a deletion leaves a tombstone, even one caused by a refused store or a deadline in the
     /// past.
     fn execute(
         &mut self,
@@ -90,6 +90,9 @@ pub trait ReplicaStore {
 
     /// Removes everything in `databases` up to `version`, for good: it is refused if offered again.
     fn flush(&mut self, databases: Databases, version: Version);
+
+    /// About how many records a scan visits.
+    fn record_count(&self) -> u64;
 
     /// Whether a new record can be stored without evicting another.
     fn has_room(&self) -> bool {

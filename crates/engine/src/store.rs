@@ -10,20 +10,20 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
-/// Makes an empty shard store records for a cluster with these retention times.
+/// Makes an empty shard store records for a cluster with these retention times, and tombstones in `bytes_max`.
 ///
 /// # Panics
 /// If it already has items.
-pub fn enable_tombstones(shard: &mut Shard, retention: &RetentionTimes) {
+pub fn enable_tombstones(shard: &mut Shard, retention: &RetentionTimes, bytes_max: u64) {
     let written = |version| Version(version).instant();
-    shard.enable_tombstones(TombstonePolicy { lifetime: retention.tombstone, written });
+    shard.enable_tombstones(TombstonePolicy { lifetime: retention.tombstone, bytes_max, written });
 }
 
 /// A shard with records, as used by the cluster. Free to create: borrow it for a turn.
 ///
 /// It deviates from the contract of [`ReplicaStore`] in two ways. The shard is a cache: it may
 /// evict any record, and then knows nothing of the key. And it drops a tombstone on its own once
-/// [`RetentionTimes::forget_at`] has passed. Scans go in the order of hashes: the last use of each
+/// [`RetentionTimes::forget_at`] has passed, or their memory is full. Scans go in the order of hashes: the last use of each
 /// item is known, but finding the latest would take two walks over all of them.
 pub struct ShardStore<'s> {
     shard: &'s mut Shard,
@@ -65,8 +65,8 @@ impl<'s> ShardStore<'s> {
         let hash = self.hash(key);
         let item = match record.content {
             Content::Deleted => None,
-            Content::Live(Live { deadline, flags, marks, value }) => {
-                Some(LiveRecord { deadline, flags, marks, value })
+            Content::Live(Live { deadline, flags, marks, token, value }) => {
+                Some(LiveRecord { deadline, flags, marks, token, value })
             }
         };
         self.shard.put_record(&key, hash, record.version.0, item.as_ref(), now)
@@ -157,6 +157,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.flush_records(databases, version.0);
     }
 
+    fn record_count(&self) -> u64 {
+        self.shard.record_count()
+    }
+
     fn has_room(&self) -> bool {
         self.shard.has_free_pages()
     }
@@ -169,8 +173,8 @@ impl ReplicaStore for ShardStore<'_> {
 fn record_of<'s>(kept: &StoredRecord<'s>) -> Record<'s> {
     let content = match kept.item {
         None => Content::Deleted,
-        Some(LiveRecord { deadline, flags, marks, value }) => {
-            Content::Live(Live { deadline, flags, marks, value })
+        Some(LiveRecord { deadline, flags, marks, token, value }) => {
+            Content::Live(Live { deadline, flags, marks, token, value })
         }
     };
     Record { version: Version(kept.version), content }

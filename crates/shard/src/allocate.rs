@@ -229,10 +229,8 @@ impl Shard {
         self.work = self.work.wrapping_add(1);
         let reason = if self.flush.is_flushed(head, self.slab.memory()) {
             RemovalReason::Flushed
-        } else if self.flush.is_tombstone(head) {
-            RemovalReason::Removed
         } else if head.has(HAS_TTL) && self.deadline_of(head).is_past(now) {
-            RemovalReason::Expired
+            return self.remove_expired(head, now);
         } else {
             RemovalReason::Evicted
         };
@@ -336,13 +334,18 @@ impl Shard {
                 };
                 self.index.add_segment(page);
             }
-            let secret = &*self.hash_secret;
-            self.index.split(
-                self.slab.memory_mut(),
-                |memory, item| Head::read(memory, item).hash(memory, secret),
-                |memory, item| crate::prefetch::prefetch(&memory[item::offset(item)]),
-            );
+            self.split_bucket();
         }
+    }
+
+    /// Adds a bucket to the index, which has a page for it.
+    pub(super) fn split_bucket(&mut self) {
+        let secret = &*self.hash_secret;
+        self.index.split(
+            self.slab.memory_mut(),
+            |memory, item| Head::read(memory, item).hash(memory, secret),
+            |memory, item| crate::prefetch::prefetch(&memory[item::offset(item)]),
+        );
     }
 
     /// Frees a page at once by removing all its items. False if no page can be freed.

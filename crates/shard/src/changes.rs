@@ -380,7 +380,7 @@ mod tests {
             let mut shard = Shard::new(config, Rc::new(HashSecret::of_seed(7)), 0, 1);
             let lifetime = Duration::from_secs(5);
             if replicated {
-                shard.enable_tombstones(TombstonePolicy { lifetime, written });
+                shard.enable_tombstones(TombstonePolicy { lifetime, bytes_max: 0, written });
             }
             shard.follow_changes(true);
             let now = Instant::from_millis(1_700_000_000_000);
@@ -461,7 +461,7 @@ mod tests {
             }
             let (flags, marks, value) = (3, 0, Value::Whole(&value));
             let deadline = if self.below(2) == 0 { soon } else { Deadline::NEVER };
-            let item = LiveRecord { deadline, flags, marks, value };
+            let item = LiveRecord { deadline, flags, marks, value, token: None };
             let item = (self.below(4) > 0).then_some(&item);
             let put = self.shard.put_record(key.bytes, hash, version, item, self.now);
             put.expect("others give way");

@@ -163,7 +163,7 @@ impl Shard {
     ) -> Response<'_> {
         let is_lent = self.collections.lent.is_some();
         let mut long = self.collections.lent.take().unwrap_or_default();
-        if self.tombstone_policy.is_some() {
+        if self.has_tombstones() {
             return Response::Data(Data(NOT_REPLICATED));
         }
         let reads = call.function.access() == Access::Read;

@@ -62,5 +62,7 @@ counters! {
         slabs_moved,
         /// Items evicted because their index chain was full.
         chain_evictions,
+        /// Tombstones that were dropped before their time, or their keys, for lack of room.
+        tombstones_dropped,
     }
 }

@@ -83,7 +83,7 @@ impl Shard {
             return Response::Deleted;
         }
         let asked = delete.cas.filter(|&cas| cas != 0);
-        let version = if asked.is_some() || delete.invalidate || self.tombstone_policy.is_some() {
+        let version = if asked.is_some() || delete.invalidate || self.has_tombstones() {
             self.cas_or_next(asked)
         } else {
             head.version

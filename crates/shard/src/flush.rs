@@ -15,9 +15,8 @@
 //! flush and the writes around it reach the nodes in different orders. That also starts a new
 //! epoch, but items of past ones are only suspect: an operation that finds one removes it if its
 //! version is flushed, and otherwise moves it to the current epoch. While no epoch is left, items
-//! of the current one are checked by version too. Epochs come in pairs there: the even one for
-//! items, the odd one for tombstones, which no lookup therefore takes for an item. Each database has
-//! its version; items of those that a flush does not cover are looked at in vain and move on.
+//! of the current one are checked by version too. Each database has its version; items of those
+//! that a flush does not cover are looked at in vain and move on.
 
 use super::Shard;
 use super::item::{self, Head, Kind};
@@ -32,8 +31,8 @@ const DATABASES: usize = Database::COUNT_MAX;
 pub(super) struct Flush {
     /// The epoch of live items.
     pub(super) epoch: u8,
-    /// 1, or 2 if epochs come in pairs.
-    pub(super) step: u8,
+    /// Whether flushes go by versions.
+    pub(super) is_versioned: bool,
     /// Items by database and epoch, including dead ones that are not yet reclaimed.
     pub(super) items: [[u64; EPOCHS]; DATABASES],
     /// By database, one bit per epoch without live items.
@@ -56,7 +55,7 @@ impl Flush {
     pub(super) fn new() -> Self {
         Self {
             epoch: 0,
-            step: 1,
+            is_versioned: false,
             items: [[0; EPOCHS]; DATABASES],
             condemned: [0; DATABASES],
             suspect: [0; DATABASES],
@@ -68,23 +67,6 @@ impl Flush {
         }
     }
 
-    /// Makes epochs come in pairs. The shard must be empty.
-    pub(super) fn pair_epochs(&mut self) {
-        debug_assert_eq!(self.items, [[0; EPOCHS]; DATABASES]);
-        (self.epoch, self.step) = (0, 2);
-        self.condemned = [0; DATABASES];
-    }
-
-    /// The epoch of valid tombstones; that of live items if there are none.
-    pub(super) fn tombstone_epoch(&self) -> u8 {
-        self.epoch | (self.step - 1)
-    }
-
-    /// Whether the item is a tombstone.
-    pub(super) fn is_tombstone(&self, head: &Head) -> bool {
-        head.epoch() & (self.step - 1) != 0
-    }
-
     /// Whether the item was stored before a flush that covers it.
     pub(super) fn is_flushed(&self, head: &Head, memory: &[u8]) -> bool {
         let epoch = head.epoch();
@@ -94,7 +76,7 @@ impl Flush {
         }
         let database = head.database(memory);
         is_past && self.is_condemned(database, epoch)
-            || self.step > 1 && head.version <= self.upto(database)
+            || self.is_versioned && head.version <= self.upto(database)
     }
 
     /// The version up to which a database is flushed; 0 if clients may choose versions.
@@ -132,9 +114,7 @@ impl Flush {
 
     /// Resets the state of an emptied shard.
     pub(super) fn forget_all(&mut self) {
-        let (step, upto) = (self.step, self.upto);
-        let condemned = [if step > 1 { !3 } else { 0 }; DATABASES];
-        *self = Self { step, upto, condemned, ..Self::new() };
+        *self = Self { is_versioned: self.is_versioned, upto: self.upto, ..Self::new() };
     }
 
     /// Adds an item of the current epoch.
@@ -155,26 +135,12 @@ impl Flush {
         self.items[database.index()][to as usize] += 1;
     }
 
-    /// Valid tombstones.
-    pub(super) fn tombstones(&self) -> u64 {
-        match self.step {
-            1 => 0,
-            _ => Database::all().map(|database| self.valid_in(database, 1)).sum(),
-        }
-    }
-
     /// Items of a database that are alive. With versions, those that are still to be checked do not
     /// count.
     pub(super) fn live_in(&self, database: Database) -> u64 {
-        self.valid_in(database, 0)
-    }
-
-    /// Items of a database in the epochs that are certainly alive; with `of_pair` 1 its tombstones.
-    fn valid_in(&self, database: Database, of_pair: usize) -> u64 {
         let at = database.index();
         let gone = self.condemned[at] | self.suspect[at];
-        let epochs = (of_pair..EPOCHS).step_by(self.step.into());
-        epochs.filter(|epoch| gone >> epoch & 1 == 0).map(|epoch| self.items[at][epoch]).sum()
+        (0..EPOCHS).filter(|epoch| gone >> epoch & 1 == 0).map(|epoch| self.items[at][epoch]).sum()
     }
 
     /// Items of some databases that are alive.
@@ -184,25 +150,18 @@ impl Flush {
 
     /// Flushed items whose memory is still to be reclaimed, or which are still to be checked.
     pub(super) fn dead(&self) -> u64 {
-        self.items.iter().flatten().sum::<u64>() - self.live(Databases::ALL) - self.tombstones()
+        self.items.iter().flatten().sum::<u64>() - self.live(Databases::ALL)
     }
 
     /// Items of past epochs, dead or alive.
     fn past(&self) -> u64 {
-        let current = self.epoch as usize..(self.epoch + self.step) as usize;
-        let past = |items: &[u64; EPOCHS]| {
-            items.iter().sum::<u64>() - items[current.clone()].iter().sum::<u64>()
-        };
+        let past = |items: &[u64; EPOCHS]| items.iter().sum::<u64>() - items[self.epoch as usize];
         self.items.iter().map(past).sum()
     }
 
     /// An epoch without items.
     fn unused(&self) -> Option<u8> {
-        let mut epochs = (0..EPOCHS as u8).step_by(self.step as usize);
-        epochs.find(|epoch| {
-            let pair = *epoch as usize..(epoch + self.step) as usize;
-            self.items.iter().all(|items| items[pair.clone()].iter().all(|&items| items == 0))
-        })
+        (0..EPOCHS as u8).find(|&epoch| self.items.iter().all(|items| items[epoch as usize] == 0))
     }
 }
 
@@ -218,7 +177,7 @@ impl Shard {
     /// with a flushed version.
     pub(super) fn start_flush(&mut self, databases: Databases, condemns: bool) {
         let flush = &mut self.flush;
-        if flush.live(databases) == 0 && !(condemns && flush.step > 1) {
+        if flush.live(databases) == 0 && !(condemns && flush.is_versioned) {
             if flush.floor > 0 {
                 flush.floor = flush.above_flushed();
             }
@@ -254,11 +213,10 @@ impl Shard {
     fn begin_epoch(&mut self, epoch: u8, databases: Databases, condemns: bool) {
         let flush = &mut self.flush;
         flush.floor = 0;
-        let pair = ((1 << flush.step) - 1) << epoch;
         let past = if condemns { &mut flush.condemned } else { &mut flush.suspect };
         databases.iter().for_each(|database| past[database.index()] = u16::MAX);
         for gone in flush.condemned.iter_mut().chain(&mut flush.suspect) {
-            *gone &= !pair;
+            *gone &= !(1 << epoch);
         }
         flush.epoch = epoch;
         flush.sweeps = true;
@@ -314,8 +272,7 @@ impl Shard {
 
     /// Moves an item that survived a flush to the current epoch.
     pub(super) fn migrate_epoch(&mut self, head: &Head) {
-        let (from, bit) = (head.epoch(), head.epoch() & (self.flush.step - 1));
-        let to = self.flush.epoch | bit;
+        let (from, to) = (head.epoch(), self.flush.epoch);
         if from != to {
             item::set_epoch(self.slab.memory_mut(), head.item, to);
             let database = head.database(self.slab.memory());

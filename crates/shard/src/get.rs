@@ -175,7 +175,7 @@ impl Shard {
             let marks = Head::read(self.slab.memory(), at.item).marks;
             item::set_marks(self.slab.memory_mut(), at.item, marks | WON);
         }
-        if self.tombstone_policy.is_some() && (won || deadline != deadline_before) {
+        if self.has_tombstones() && (won || deadline != deadline_before) {
             // A replicated change gets its own version.
             at.version = self.take_cas();
             item::set_version(self.slab.memory_mut(), at.item, at.version);

@@ -7,7 +7,7 @@ use ringlane_types::request::ItemRef;
 use std::collections::{HashMap, HashSet};
 
 impl Shard {
-    /// Panics with the broken relation unless: every live item and every tombstone is in the index
+    /// Panics with the broken relation unless: every live item is in the index
     /// once, in one wheel slot exactly if it has a deadline; every chunk in use holds an item, a
     /// piece of one, or something staged or pinned; every page has one owner; counts and bytes add
     /// up.
@@ -40,10 +40,8 @@ impl Shard {
             assert!(shape.chunk_bytes() <= self.slab.chunk_bytes_of(item), "the item fits");
             let waits = head.has(HAS_TTL) && !self.deadline_of(&head).is_never();
             assert_eq!(waits, waiting.contains(&item), "in the wheel exactly with a deadline");
-            if self.flush.is_tombstone(&head) {
-                let empty = shape.value_bytes == 0 && !shape.has(item::HAS_FLAGS) && !shape.chained;
-                assert!(waits && empty, "a tombstone waits to be forgotten and holds nothing");
-            }
+            let tombstone = self.tombstones.as_ref().and_then(|kept| kept.table.get(hash_of(item)));
+            assert_eq!(tombstone, None, "a key has an item or a tombstone");
             by_epoch[head.database(memory).index()][head.epoch() as usize] += 1;
             let class = by_class.entry(self.slab.class_of(item)).or_default();
             class.0 += 1;
@@ -56,10 +54,9 @@ impl Shard {
             assert_eq!((counted.items, counted.item_bytes), (items, bytes), "class {class}");
         }
         self.check_chunks(&indexed, &mut pieces);
-        assert!(
-            self.tombstone_policy.is_some() || self.flush.tombstones() == 0,
-            "tombstones are wanted"
-        );
+        if let Some(tombstones) = &self.tombstones {
+            tombstones.table.check_invariants();
+        }
         assert_eq!(self.guard, ItemRef(0), "no operation is in progress");
     }
 

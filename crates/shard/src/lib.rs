@@ -41,6 +41,7 @@ mod staged_allocation;
 mod staging;
 mod stats;
 mod store;
+mod tokens;
 mod tombstone;
 mod ttl_wheel;
 mod value;
@@ -80,6 +81,8 @@ use ringlane_types::time::{Deadline, Instant};
 use slab::Slab;
 use staging::Pins;
 use stats::ClassCounters;
+use tokens::Tokens;
+use tombstone::Tombstones;
 use ttl_wheel::TtlWheel;
 
 /// Maximum memory of one shard: item positions are 32 bits in units of 8 bytes.
@@ -124,8 +127,9 @@ pub struct Shard {
     index: Index,
     wheel: TtlWheel,
     flush: Flush,
-    /// How long tombstones are retained for replicas; `None` without replication.
-    tombstone_policy: Option<TombstonePolicy>,
+    /// Deletions that replicas may have missed; `None` without replication.
+    tombstones: Option<Box<Tombstones>>,
+    tokens: Tokens,
     counters: Counters,
     class_counters: Vec<ClassCounters>,
     hash_secret: Rc<HashSecret>,
@@ -192,7 +196,8 @@ impl Shard {
             index: Index::new(first, slab.page_bytes()),
             wheel: TtlWheel::new(),
             flush: Flush::new(),
-            tombstone_policy: None,
+            tombstones: None,
+            tokens: Tokens::default(),
             counters: Counters::default(),
             class_counters: vec![ClassCounters::default(); class_count],
             next_cas: core as u64 + 1,
@@ -350,9 +355,6 @@ impl Shard {
         }
         self.migrate_epoch(&head);
         let head = Head::read(self.slab.memory(), head.item);
-        if self.flush.is_tombstone(&head) {
-            return Err(Absent::Missing);
-        }
         if head.has(HAS_TTL) && self.deadline_of(&head).is_past(now) {
             return Err(self.retire(request.hash, entry, &head, RemovalReason::Expired));
         }
@@ -367,7 +369,7 @@ impl Shard {
         head: &Head,
         reason: RemovalReason,
     ) -> Absent {
-        if reason == RemovalReason::Expired && self.tombstone_policy.is_some() {
+        if reason == RemovalReason::Expired && self.has_tombstones() {
             // It hides older records until the wheel turns it into a tombstone.
             return Absent::Expired;
         }
@@ -380,10 +382,7 @@ impl Shard {
     /// next request frees its memory. With replication a tombstone of the given version remains.
     #[cold]
     fn send_to_limbo(&mut self, hash: KeyHash, head: &Head, now: Instant) {
-        let tombstone = match self.tombstone_policy {
-            Some(_) => self.place_beside(head, self.next_cas, now),
-            None => None,
-        };
+        self.bury(head, self.next_cas, now, now);
         let entry = self.find_again(hash, head.item);
         self.index.remove(self.slab.memory_mut(), hash, entry);
         self.detach(head, RemovalReason::Removed);
@@ -391,9 +390,6 @@ impl Shard {
             debug_assert!(self.deferred_free.is_none());
             self.deferred_free = Some(head.item);
             self.has_work = true;
-        }
-        if let Some(tombstone) = tombstone {
-            self.link_tombstone(hash, tombstone);
         }
     }
 
@@ -416,7 +412,7 @@ impl Shard {
     /// replicas.
     fn cas_or_next(&mut self, asked: Option<u64>) -> u64 {
         match asked {
-            Some(cas) if cas != 0 && self.tombstone_policy.is_none() => cas,
+            Some(cas) if cas != 0 && !self.has_tombstones() => cas,
             _ => self.take_cas(),
         }
     }
@@ -424,7 +420,7 @@ impl Shard {
     /// Like [`Shard::cas_or_next`] for an item created by a read or arithmetic: it may request 0.
     fn first_cas(&mut self, asked: Option<u64>) -> u64 {
         match asked {
-            Some(0) if self.tombstone_policy.is_none() => 0,
+            Some(0) if !self.has_tombstones() => 0,
             asked => self.cas_or_next(asked),
         }
     }

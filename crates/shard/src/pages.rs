@@ -17,7 +17,6 @@ use super::Shard;
 use super::allocate::view;
 use super::eviction::ChunkState;
 use super::item::{self, HAS_TTL, Head, Kind};
-use super::removal::RemovalReason;
 use super::{Chain, piece_at};
 use ringlane_collections::BlockId;
 use ringlane_types::request::ItemRef;
@@ -72,12 +71,10 @@ impl Shard {
         let mut budget = budget.max(1);
         while let Some(item) = self.wheel.next_expired(self.slab.memory_mut(), now, &mut budget) {
             let head = Head::read(self.slab.memory(), item);
-            if self.tombstone_policy.is_some() {
-                self.expire_to_tombstone(&head, now);
-            } else {
-                self.remove(&head, RemovalReason::Expired);
-            }
+            self.remove_expired(&head, now);
         }
+        self.expire_tombstones(now, &mut budget);
+        self.sweep_tokens(budget.min(16) as usize);
         if budget == 0 {
             return true;
         }

@@ -2,12 +2,13 @@
 //!
 //! Client operations go through `execute`; this module serves replication. In a shard with records
 //! the caller chooses all versions: each change comes with its own, larger than that of the item it
-//! changes, and clients see it as the CAS token.
+//! changes, and clients see it as the CAS token, unless they have chosen one (`tokens`).
 
 use super::index::bucket_among;
 use super::item::{BINARY_KEY, Head, STALE, WON};
 use super::removal::RemovalReason;
 use super::store::{Content, Put};
+use super::tombstone::Tombstone;
 use super::{Shard, deadline, item};
 use crate::prefetch::prefetch;
 use ringlane_types::ValueType;
@@ -47,6 +48,8 @@ pub struct LiveRecord<'s> {
     pub flags: u32,
     /// Stale and won marks, in the shard's encoding; others are ignored.
     pub marks: u8,
+    /// The CAS token that a client has chosen, which clients see instead of the version.
+    pub token: Option<u64>,
     /// The value.
     pub value: Value<'s>,
 }
@@ -62,8 +65,7 @@ pub enum PutRecordError {
 
 impl Shard {
     /// Executes a client's operation. If it changes the record, that gets `version`, which is newer
-    /// than the record's and than every flush; tokens requested by the client are ignored. For
-    /// shards with records.
+    /// than the record's and than every flush. For shards with records.
     #[inline]
     pub fn execute_as(
         &mut self,
@@ -71,8 +73,11 @@ impl Shard {
         version: u64,
         now: Instant,
     ) -> Response<'_> {
-        debug_assert!(self.tombstone_policy.is_some());
+        debug_assert!(self.has_tombstones());
         self.next_cas = version;
+        if self.tokens.concern(&request.operation) {
+            return self.execute_with_tokens(request, version, now);
+        }
         self.execute(request, now)
     }
 
@@ -80,10 +85,8 @@ impl Shard {
     /// are any.
     #[inline]
     pub(super) fn rounded_deadline(&self, deadline: Deadline, version: u64) -> Deadline {
-        match self.tombstone_policy {
-            Some(tombstone_policy) => {
-                deadline::rounded(deadline, (tombstone_policy.written)(version))
-            }
+        match &self.tombstones {
+            Some(tombstones) => deadline::rounded(deadline, (tombstones.policy.written)(version)),
             None => deadline,
         }
     }
@@ -96,13 +99,21 @@ impl Shard {
 
     /// The version stored under a key, even if flushed or due to be dropped.
     pub fn record_version(&self, key: &[u8], hash: KeyHash) -> Option<u64> {
-        self.find_any(key, hash).map(|(_, head)| head.version)
+        let version = self.find_any(key, hash).map(|(_, head)| head.version);
+        version.or_else(|| Some(self.tombstones.as_ref()?.table.get(hash)?.version))
+    }
+
+    /// Items, dead or alive, and tombstones.
+    pub fn record_count(&self) -> u64 {
+        self.index.len() + self.tombstone_count()
     }
 
     /// The record of a key. Does not count as a use.
     pub fn record(&self, key: &[u8], hash: KeyHash, now: Instant) -> Option<StoredRecord<'_>> {
-        let (_, head) = self.find_any(key, hash)?;
-        self.stored_record(&head, now)
+        match self.find_any(key, hash) {
+            Some((_, head)) => self.stored_record(&head, now),
+            None => self.deletion(hash, self.tombstones.as_ref()?.table.get(hash)?, now),
+        }
     }
 
     /// Stores a record under a key unconditionally: the value, or a deletion for `None` and for a
@@ -118,14 +129,16 @@ impl Shard {
         self.run_deferred_free();
         self.note_replica(key, hash, now);
         let Some(item) = item.filter(|item| !item.deadline.is_past(now)) else {
-            let kept = self.put_tombstone(key, hash, version, now);
-            return if kept { Ok(()) } else { Err(PutRecordError::OutOfMemory) };
+            self.put_tombstone(key, hash, version, now);
+            return Ok(());
         };
         if !self.fits(key.len(), item.flags, item.value.len() as u64) {
             self.drop_record(key, hash);
             return Err(PutRecordError::TooLarge);
         }
-        if !self.make_index_room(hash, now) {
+        if !self.set_token((key, hash), version, item.token, now)
+            || !self.make_index_room(hash, now)
+        {
             self.drop_record(key, hash);
             return Err(PutRecordError::OutOfMemory);
         }
@@ -144,7 +157,11 @@ impl Shard {
         let request = Request { key, hash, operation: Operation::Get(Get::default()) };
         let placed = self.put_over(&request, None, &put, true, now);
         self.drain_inline(now);
-        if placed.is_some() { Ok(()) } else { Err(PutRecordError::OutOfMemory) }
+        if placed.is_none() {
+            self.drop_record(key, hash);
+            return Err(PutRecordError::OutOfMemory);
+        }
+        Ok(())
     }
 
     /// Removes whatever is stored under a key, without a tombstone.
@@ -157,6 +174,8 @@ impl Shard {
         if let Some((entry, head)) = self.find_any(key, hash) {
             self.index.remove(self.slab.memory_mut(), hash, entry);
             self.release(&head, RemovalReason::Removed);
+        } else if let Some(tombstones) = &mut self.tombstones {
+            tombstones.table.remove(hash);
         }
     }
 
@@ -187,6 +206,9 @@ impl Shard {
         self.note_flush(Databases::ALL, None);
         self.start_flush(Databases::ALL, true);
         self.flush.forget_versions();
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.table.clear();
+        }
     }
 
     /// Visits about `count` records from `cursor` on, 0 for the beginning, and returns the cursor
@@ -222,6 +244,13 @@ impl Shard {
                         shown += 1;
                     }
                 });
+                let Some(tombstones) = &self.tombstones else { continue };
+                tombstones.table.visit_bucket((bucket, buckets), |bytes, hash, tombstone| {
+                    if let Some(kept) = self.deletion(hash, tombstone, now) {
+                        show(Key { database: hash.database(), bytes }, kept);
+                        shown += 1;
+                    }
+                });
             }
             walk.bucket += 1;
         }
@@ -235,34 +264,36 @@ impl Shard {
         Walk { buckets, bucket }.to_cursor()
     }
 
-    /// An item or tombstone as a record; `None` if it is flushed or may be dropped.
+    /// A tombstone as a record; `None` if it is flushed or may be dropped.
+    fn deletion(
+        &self,
+        hash: KeyHash,
+        Tombstone { version, until }: Tombstone,
+        now: Instant,
+    ) -> Option<StoredRecord<'_>> {
+        let used = until.before(self.tombstones.as_ref()?.policy.lifetime);
+        let record = StoredRecord { version, item: None, used, value_type: ValueType::String };
+        (until > now && version > self.flush.upto(hash.database())).then_some(record)
+    }
+
+    /// An item as a record; `None` if it is flushed or may be dropped.
     fn stored_record(&self, head: &Head, now: Instant) -> Option<StoredRecord<'_>> {
         if self.flush.is_flushed(head, self.slab.memory()) {
             return None;
         }
         let (version, deadline) = (head.version, self.deadline_of(head));
         let value_type = self.type_of(head);
-        if self.flush.is_tombstone(head) {
-            let used = self
-                .tombstone_policy
-                .map_or(now, |tombstone_policy| tombstone_policy.received(deadline));
-            return (!deadline.is_past(now)).then_some(StoredRecord {
-                version,
-                item: None,
-                used,
-                value_type,
-            });
-        }
         let used = self.last_used(head, now);
         if deadline.is_past(now) {
             // The tombstone that the wheel will turn it into.
-            let forgotten = self.forget_at(version, used) <= now;
-            return (!forgotten).then_some(StoredRecord { version, item: None, used, value_type });
+            self.tombstones.as_ref()?.remains(version, used, now)?;
+            return Some(StoredRecord { version, item: None, used, value_type });
         }
         let item = LiveRecord {
             deadline,
             flags: head.flags(self.slab.memory()),
             marks: head.marks & RECORD_MARKS,
+            token: self.tokens.get(|| self.hash_of(head), version),
             value: self.value_of(head),
         };
         Some(StoredRecord { version, item: Some(item), used, value_type })

@@ -180,9 +180,9 @@ impl Shard {
             pages_free: self.slab.pages_free() as u64,
             touched_bytes: self.slab.touched_bytes() as u64,
             staged_bytes: self.staged_bytes,
-            ttl_items: self.wheel.len().saturating_sub(self.flush.tombstones()),
+            ttl_items: self.wheel.len(),
             flushed_items: self.flush.dead(),
-            tombstones: self.flush.tombstones(),
+            tombstones: self.tombstone_count(),
         }
     }
 
@@ -294,11 +294,10 @@ impl Shard {
             // A pinned item is invisible to eviction, but exists.
             match view.chunk_state(chunk) {
                 ChunkState::Dead(_) => {}
-                ChunkState::Live(head) if self.flush.is_tombstone(&head) => {}
                 ChunkState::Live(head) => visit(&self.hit(&head, now)),
                 ChunkState::Unevictable if self.is_pinned(chunk) => {
                     let head = Head::read(self.slab.memory(), chunk);
-                    if !view.is_dead(&head) && !self.flush.is_tombstone(&head) {
+                    if !view.is_dead(&head) {
                         visit(&self.hit(&head, now));
                     }
                 }

@@ -288,9 +288,7 @@ impl Shard {
     ) -> Option<Head> {
         match &old {
             Some(old) => self.put_in_place(request, old, put, may_remove, now),
-            None if self.tombstone_policy.is_some() => {
-                self.put_over_any(request, put, may_remove, now)
-            }
+            None if self.has_tombstones() => self.put_over_any(request, put, may_remove, now),
             None => self.put(request, None, put, now),
         }
     }
@@ -304,10 +302,12 @@ impl Shard {
         may_remove: bool,
         now: Instant,
     ) -> Option<Head> {
-        match self.find_any(request.key, request.hash) {
+        let placed = match self.find_any(request.key, request.hash) {
             Some(old) => self.put_in_place(request, &old, put, may_remove, now),
             None => self.put(request, None, put, now),
-        }
+        }?;
+        self.tombstones.as_mut().expect("the shard has records").table.remove(request.hash);
+        Some(placed)
     }
 
     #[inline(always)]

@@ -66,7 +66,7 @@ pub fn run(bytes: &[u8]) {
         eviction: [Lru, Fifo, Random, Ttl, Lfu, S3Fifo, Adaptive, Adaptive][choice >> 1 & 7],
     };
     let mut shard = Shard::new(&config, Rc::new(HashSecret::of_seed(5)), 0, 1);
-    enable_tombstones(&mut shard, &retention());
+    enable_tombstones(&mut shard, &retention(), 4 << 20);
     let mut pair = Pair {
         shard,
         map: MapStore::default(),
@@ -394,6 +394,7 @@ impl Pair {
             marks: [0, Marks::STALE_BIT, Marks::WON_BIT, Marks::BINARY_KEY_BIT]
                 [options as usize >> 2 & 3],
             value: Value::Whole(&value),
+            token: (options & 16 != 0).then_some(99),
         };
         let content = if options >> 6 == 0 { Content::Deleted } else { Content::Live(live) };
         RecordBuf::copied(&Record { version, content })

@@ -18,6 +18,7 @@ use ringlane_types::request::{
 use ringlane_types::time::{Deadline, Instant};
 
 mod scans;
+mod tokens;
 
 const START: Instant = Instant::from_millis(1_700_000_000_000);
 
@@ -33,7 +34,7 @@ impl Bench {
 
     fn of(config: &ShardConfig) -> Self {
         let mut shard = Shard::new(config, Rc::new(HashSecret::of_seed(7)), 0, 1);
-        enable_tombstones(&mut shard, &RetentionTimes::default());
+        enable_tombstones(&mut shard, &RetentionTimes::default(), 0);
         Self { shard, now: START }
     }
 
@@ -194,17 +195,18 @@ fn whatever_removes_leaves_a_tombstone_of_the_version_given() {
 }
 
 #[test]
-fn tokens_that_clients_ask_for_do_not_order_copies() {
+fn deletions_evict_no_item_and_the_oldest_of_them_go() {
     let mut bench = Bench::new();
-    let store = Write { cas: Some(1), ..Write::set(b"1") };
-    bench.run("k", v(5), Operation::Store(store));
-    assert_eq!(bench.version("k"), Some(v(5)));
-    let arithmetic = Arithmetic { cas: Some(1), ..Arithmetic::by(1, false) };
-    bench.run("k", v(6), Operation::Arithmetic(arithmetic));
-    assert_eq!(bench.version("k"), Some(v(6)));
-    let empty = Delete { empty: Some(0), cas: Some(1), ..Delete::default() };
-    bench.run("k", v(7), Operation::Delete(empty));
-    assert_eq!(bench.version("k"), Some(v(7)));
+    (0..2000).for_each(|n| bench.put(&format!("live {n}"), &live(1, &[b'x'; 200])));
+    for n in 0..50_000 {
+        bench.put(&format!("job {n}"), &live(2, b"x"));
+        bench.put(&format!("job {n}"), &Record::deleted(v(3)));
+    }
+    let (gauges, counters) = (bench.shard.gauges(), bench.shard.counters().clone());
+    assert_eq!(gauges.items, 2000);
+    assert_eq!(counters.tombstones_dropped, 50_000 - gauges.tombstones);
+    assert_eq!((bench.version("job 0"), bench.version("job 49999")), (None, Some(v(3))));
+    assert_eq!(bench.shard.tombstone_horizon(), START);
 }
 
 #[test]
@@ -539,7 +541,13 @@ fn a_pinned_item_stays_readable_under_its_tombstone() {
     assert_eq!(&bench.shard.memory()[start..start + 4], b"sent");
     bench.shard.unpin(item);
     bench.shard.check_invariants();
-    let live = Live { deadline: Deadline::NEVER, flags: 3, marks: 255, value: Value::Whole(b"x") };
+    let live = Live {
+        deadline: Deadline::NEVER,
+        flags: 3,
+        marks: 255,
+        token: None,
+        value: Value::Whole(b"x"),
+    };
     let record = Record { version: v(9), content: Content::Live(live) };
     assert_eq!(bench.merge("k", &record), Merged::Stored);
     bench.shard.check_invariants();

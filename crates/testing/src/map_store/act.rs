@@ -22,8 +22,18 @@ pub(super) fn perform(
     response: &mut Vec<u8>,
 ) -> Option<RecordBuf> {
     let live = there.and_then(|record| record.visible(now).copied());
-    let cas = there.map_or(0, |record| record.version.0);
-    let mut act = Act { key: request.key, cas, live, version, now, response, changed: None };
+    let former = live.and_then(|live| live.token);
+    let cas = former.unwrap_or(there.map_or(0, |record| record.version.0));
+    let token = match &request.operation {
+        Operation::Get(_) if live.is_some() => former,
+        Operation::Get(get) => get.vivify.and_then(|vivify| vivify.cas),
+        Operation::Store(store) => store.cas,
+        Operation::Delete(delete) => delete.cas,
+        Operation::Arithmetic(arithmetic) => arithmetic.cas,
+        Operation::Call(_) => None,
+    };
+    let token = token.filter(|token| *token != 0);
+    let mut act = Act { key: request.key, cas, live, version, token, now, response, changed: None };
     match &request.operation {
         Operation::Get(get) => act.get(get),
         Operation::Store(store) => act.store(store),
@@ -39,6 +49,8 @@ struct Act<'a> {
     cas: u64,
     live: Option<Live<'a>>,
     version: Version,
+    /// The client's token for the item, if that is changed.
+    token: Option<u64>,
     now: Instant,
     response: &'a mut Vec<u8>,
     changed: Option<RecordBuf>,
@@ -58,8 +70,14 @@ impl Act<'_> {
     }
 
     fn change(&mut self, live: Live<'_>) {
+        let live = Live { token: self.token, ..live };
         let record = Record { version: self.version, content: Content::Live(live) };
         self.changed = Some(RecordBuf::copied(&record));
+    }
+
+    /// What clients see of the changed item.
+    fn new_cas(&self) -> u64 {
+        self.token.unwrap_or(self.version.0)
     }
 
     fn remove(&mut self) {
@@ -79,8 +97,13 @@ impl Act<'_> {
             (None, None) => return self.answer(&Response::Miss),
             (None, Some(vivify)) => {
                 let bits = Marks::WON_BIT | binary_key(vivify.binary_key);
-                let live =
-                    Live { deadline: vivify.deadline, flags: 0, marks: bits, value: NOTHING };
+                let live = Live {
+                    deadline: vivify.deadline,
+                    flags: 0,
+                    marks: bits,
+                    token: None,
+                    value: NOTHING,
+                };
                 self.change(live);
                 won = true;
                 (Live { deadline: Deadline::NEVER, ..live }, live)
@@ -110,7 +133,7 @@ impl Act<'_> {
             value: if get.omits_value { NOTHING } else { after.value },
             value_bytes: after.value.len() as u32,
             flags: after.flags,
-            cas: if self.changed.is_some() { self.version.0 } else { self.cas },
+            cas: if self.changed.is_some() { self.new_cas() } else { self.cas },
             deadline: after.deadline,
             deadline_before: before.deadline,
             idle_seconds: 0,
@@ -153,6 +176,7 @@ impl Act<'_> {
             deadline: store.vivify.filter(|_| joins).unwrap_or(store.deadline),
             flags: store.flags,
             marks: binary_key(store.binary_key),
+            token: None,
             value: Value::Whole(body),
         };
         let mut joined = Vec::new();
@@ -174,7 +198,7 @@ impl Act<'_> {
         }
         self.change(new);
         let value_bytes = new.value.len() as u32;
-        self.answer(&Response::Stored { cas: self.version.0, value_bytes });
+        self.answer(&Response::Stored { cas: self.new_cas(), value_bytes });
     }
 
     fn call(&mut self, call: &Call<'_>) {
@@ -204,7 +228,7 @@ impl Act<'_> {
             (Change::Expire(deadline), Some(live)) => self.change(Live { deadline, ..live }),
             (Change::Replace { flags, deadline }, _) => {
                 let value = Value::Whole(new_value(call, &scratch));
-                self.change(Live { deadline, flags, marks: 0, value });
+                self.change(Live { deadline, flags, marks: 0, token: None, value });
             }
             (Change::Overwrite { at }, live) => {
                 let live = live.expect("a part of it is overwritten");
@@ -225,7 +249,7 @@ impl Act<'_> {
         if let Some(flags) = delete.empty {
             let deadline = delete.deadline.unwrap_or(Deadline::NEVER);
             let marks = live.marks & Marks::BINARY_KEY_BIT | stale;
-            self.change(Live { deadline, flags, marks, value: NOTHING });
+            self.change(Live { deadline, flags, marks, token: None, value: NOTHING });
         } else if delete.invalidate {
             let deadline = delete.deadline.unwrap_or(live.deadline);
             let marks = live.marks & !Marks::WON_BIT | stale;
@@ -241,7 +265,7 @@ impl Act<'_> {
             (None, None) => return self.answer(&Response::NotFound),
             (None, Some((initial, deadline))) => {
                 let marks = binary_key(arithmetic.binary_key);
-                let live = Live { deadline, flags: 0, marks, value: NOTHING };
+                let live = Live { deadline, flags: 0, marks, token: None, value: NOTHING };
                 (initial, Live { deadline: Deadline::NEVER, ..live }, live)
             }
             (Some(live), _) => {
@@ -271,7 +295,7 @@ impl Act<'_> {
         let number = Number {
             value: number,
             key: self.key,
-            cas: self.version.0,
+            cas: self.new_cas(),
             deadline: after.deadline,
             deadline_before: before.deadline,
             created: self.live.is_none(),

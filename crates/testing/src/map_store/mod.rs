@@ -85,6 +85,10 @@ fn hash(key: Key<'_>) -> u64 {
 }
 
 impl ReplicaStore for MapStore {
+    fn record_count(&self) -> u64 {
+        self.records.len() as u64
+    }
+
     fn read(&mut self, key: Key<'_>, now: Instant) -> Option<Record<'_>> {
         let flushed = self.flushed.upto(key.database);
         let record = self.find(key)?.record.get().at(now);
