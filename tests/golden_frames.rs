@@ -64,6 +64,7 @@ fn received(opcode: Opcode, status: Status, opaque: u32) -> Received<'static> {
         version: None,
         key: b"",
         value: b"",
+        is_stale: false,
     }
 }
 
@@ -138,6 +139,8 @@ fn clustered() -> Topology<'static> {
         ip: Some([10, 0, 0, 1].into()),
         port: 11211,
         shard_ports: Some(21000),
+        rank: 0,
+        zone: Default::default(),
     };
     let b = TopologyNode {
         id: "b",

@@ -43,6 +43,7 @@ fn largest(command: MemcachedCommand) -> &'static [(usize, &'static str)] {
         Noop => &[(FLOOD, "noop")],
         Version => &[(FLOOD, "version")],
         Quit => &[(1, "quit")],
+        Consistency => &[(FLOOD, "consistency all")],
         Stats => &[
             (FEW, "stats"),
             (FEW, "stats items; stats slabs; stats sizes; stats conns; stats cores"),

@@ -84,7 +84,7 @@ impl Engine {
             return self.perform_limited(request, reply, pipeline, now, out);
         }
         let sequence = self.wait(request, order, reply, pipeline, outbox);
-        let consistency = reply.form.consistency();
+        let consistency = reply.form.consistency(pipeline.consistency);
         match point {
             None => outbox.send(*owner, sequence, consistency, request),
             Some(&point) => {
@@ -207,8 +207,10 @@ impl Engine {
             let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
             let allowance = if limited { Allowance(allowed.bytes) } else { Allowance::FULL };
-            let (request, consistency) =
-                (&request.with_allowance(allowance), deferred.form().consistency());
+            let (request, consistency) = (
+                &request.with_allowance(allowance),
+                deferred.form().consistency(pipeline.consistency),
+            );
             from = position + 1;
             match point {
                 None => outbox.send(owner, sequence, consistency, request),

@@ -104,7 +104,7 @@ pub trait Outbox: PeerOutbox {
         unreachable!("nobody asked for one");
     }
 
-    /// Whether the connection may hold so many bytes more.
+    /// Whether the connection may hold this many bytes more.
     fn admits(&self, _bytes: usize) -> bool {
         true
     }
@@ -218,7 +218,7 @@ pub enum Stop<'b> {
     /// [`Engine::room_budget`] is used up before there is room for a long value. Feed the rest
     /// again in a later turn.
     MakingRoom,
-    /// [`Outbox::admits_value`] has refused memory for a value of so many bytes. Release some and feed the rest
+    /// [`Outbox::admits_value`] has refused memory for a value of this many bytes. Release some and feed the rest
     /// again, or call [`Engine::refuse_value`].
     LacksMemory(usize),
     /// A command for the node. All earlier requests of the connection have been answered.
@@ -412,6 +412,9 @@ impl Engine {
                     }
                     at += consumed;
                     self.commands.call(&reply.form);
+                    if let AdminCommand::SetConsistency(consistency) = command {
+                        session.pipeline.consistency = consistency;
+                    }
                     return Progress { consumed: at, stop: Stop::Admin { command, reply } };
                 }
                 Some(Step::StoreHeader {

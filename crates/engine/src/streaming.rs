@@ -177,7 +177,7 @@ impl Engine {
                 }
                 false => session.pipeline.reserve(reply),
             },
-            consistency: reply.form.consistency(),
+            consistency: reply.form.consistency(session.pipeline.consistency),
             target,
             is_lent: false,
             arrived: 0,

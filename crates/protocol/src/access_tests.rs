@@ -66,6 +66,7 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                 let needed = match command {
                     AdminCommand::FlushAll { .. } => FLUSH,
                     AdminCommand::Hello | AdminCommand::LogIn { .. } => Categories::default(),
+                    AdminCommand::SetConsistency(_) => Categories::default(),
                     AdminCommand::Resp(query) => needed_for(&query),
                     _ => ADMIN,
                 };

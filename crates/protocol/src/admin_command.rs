@@ -8,6 +8,7 @@
 use crate::node_query::RespQuery;
 use crate::numbers::strict_u32;
 use ringlane_types::key::Databases;
+use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
 use ringlane_types::users::{Credentials, Denial};
 
@@ -28,6 +29,8 @@ pub enum AdminCommand<'b> {
     },
     /// Log verbosity, as memcached counts it: 0 to 2.
     Verbosity(u32),
+    /// The consistency of the connection's further requests. The engine has noted it.
+    SetConsistency(Consistency),
     /// A new memory limit in MiB.
     MemoryLimit {
         /// The limit, in MiB: 8 to 1,000,000,000.

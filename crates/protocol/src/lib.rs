@@ -100,6 +100,8 @@ pub struct Limits {
     /// Number of databases that can be selected, 1 to
     /// [`Database::COUNT_MAX`](ringlane_types::key::Database::COUNT_MAX).
     pub databases: u8,
+    /// Replicas that agree to a read and to a write, by the code of their [`Consistency`].
+    pub quorums: [(u8, u8); Consistency::COUNT],
 }
 
 impl Default for Limits {
@@ -111,6 +113,7 @@ impl Default for Limits {
             body_bytes_streamed: 16 << 10,
             transaction_bytes_max: 8 << 20,
             databases: Database::COUNT_MAX as u8,
+            quorums: [(1, 1); Consistency::COUNT],
         }
     }
 }
@@ -353,11 +356,13 @@ impl ReplyForm {
         }
     }
 
-    /// The requested consistency; only the compact binary protocol can specify it.
-    pub fn consistency(self) -> Consistency {
+    /// The consistency of the request, on a connection that has chosen `usual`.
+    #[inline]
+    pub fn consistency(self, usual: Consistency) -> Consistency {
         match self {
             ReplyForm::Compact(form) => form.consistency(),
-            _ => Consistency::Configured,
+            ReplyForm::Resp(form) if form.is_relaxed() => Consistency::One,
+            _ => usual,
         }
     }
 }

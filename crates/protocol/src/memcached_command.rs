@@ -103,6 +103,8 @@ commands! {
     Version b"version" "", None, Keys::NONE, CONNECTION;
     /// Closes the connection.
     Quit b"quit" "", None, Keys::NONE, CONNECTION;
+    /// Sets how many replicas must agree to the requests of this connection. Not a command of memcached.
+    Consistency b"consistency" "one|quorum|all|stale|default [noreply]", None, Keys::NONE, CONNECTION;
     /// Reports statistics, or resets them.
     Stats b"stats" "[NAME [ARGUMENT...]]", None, Keys::NONE, ADMIN;
     /// Invalidates all items, now or later.

@@ -23,7 +23,7 @@ use std::collections::VecDeque;
 use super::command_stats::Failure;
 use super::gather::{self, Gathered, Outcome};
 use super::{Output, Reply, ReplyForm, encode_gathered};
-use ringlane_types::request::{NEEDS_SLICES, Response};
+use ringlane_types::request::{Consistency, NEEDS_SLICES, Response};
 use ringlane_types::time::Instant;
 
 mod completion;
@@ -48,7 +48,7 @@ pub struct Pipeline {
     /// What the slots carry: a waiting slot its key and tail, a ready one its answer.
     bytes: Vec<u8>,
     /// Where the oldest slot's bytes begin in `bytes`.
-    start: usize,
+    start: u32,
     /// How many bytes were dropped from the front of `bytes` since it was last empty.
     dropped: usize,
     /// Room for answers that come early; most connections never have one.
@@ -59,6 +59,8 @@ pub struct Pipeline {
     loose: Loose,
     /// The parts answered so far of the command whose answer is due next.
     gathered: Gathered,
+    /// What the client has chosen for requests that name none. It changes only while there are no slots.
+    pub consistency: Consistency,
 }
 
 /// Buffers for answers that come before their turn.
@@ -172,6 +174,7 @@ impl Default for Pipeline {
             sums: Sums::default(),
             loose: Loose::default(),
             gathered: Gathered::default(),
+            consistency: Consistency::Configured,
         }
     }
 }
@@ -254,7 +257,7 @@ impl Pipeline {
     /// Bytes held for them.
     #[inline]
     pub fn bytes_held(&self) -> usize {
-        self.bytes.len() - self.start + self.sums.apart_bytes
+        self.bytes.len() - self.start as usize + self.sums.apart_bytes
     }
 
     /// Bytes set aside beyond the connection for requests on their way.
@@ -455,7 +458,7 @@ impl Pipeline {
         let slot = &self.slots[0];
         self.sums.came(slot.allowed);
         self.loose.remove(slot.order);
-        let reply = slot.reply(&self.bytes[self.start..]);
+        let reply = slot.reply(&self.bytes[self.start as usize..]);
         let failure = completion.failure(&reply.form);
         match completion.part(&reply.form) {
             None => completion.encode(&reply, now, out),
@@ -506,7 +509,7 @@ impl Pipeline {
     /// Forgets the oldest request.
     #[inline]
     fn forget_first(&mut self) {
-        self.start += self.slots.pop_front().map_or(0, |slot| slot.bytes);
+        self.start += self.slots.pop_front().map_or(0, |slot| slot.bytes as u32);
         self.first = self.first.wrapping_add(1);
     }
 
@@ -516,7 +519,7 @@ impl Pipeline {
             match &mut slot.state {
                 State::Waiting { .. } | State::Deferred(_) => break,
                 State::Written => {}
-                State::Ready => out.bytes(&self.bytes[self.start..][..slot.bytes]),
+                State::Ready => out.bytes(&self.bytes[self.start as usize..][..slot.bytes]),
                 State::Early(answer) => {
                     let answer = std::mem::take(answer);
                     self.sums.apart_bytes -= answer.len();
@@ -533,9 +536,9 @@ impl Pipeline {
             self.bytes.shrink_to(BYTES_KEPT);
             self.start = 0;
             self.dropped = 0;
-        } else if self.start > self.bytes.len() / 2 && self.start > 4096 {
-            self.bytes.drain(..self.start);
-            self.dropped += self.start;
+        } else if self.start as usize > self.bytes.len() / 2 && self.start > 4096 {
+            self.bytes.drain(..self.start as usize);
+            self.dropped += self.start as usize;
             self.start = 0;
         }
     }

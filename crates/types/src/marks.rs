@@ -16,8 +16,10 @@ impl Marks {
     pub const WIN_SENT: Self = Self(1 << 3);
     /// The key came base64-encoded when it was stored.
     pub const BINARY_KEY: Self = Self(1 << 4);
+    /// Read without a quorum, and perhaps outdated.
+    pub const UNCONFIRMED: Self = Self(1 << 5);
     /// All of them.
-    pub const ALL: Self = Self((1 << 5) - 1);
+    pub const ALL: Self = Self((1 << 6) - 1);
 
     /// [`Marks::FETCHED`] as a stored bit, in an item.
     pub const FETCHED_BIT: u8 = 16;

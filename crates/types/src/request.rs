@@ -552,9 +552,15 @@ pub enum Consistency {
     Quorum = 2,
     /// All of them.
     All = 3,
+    /// As configured; but a read that finds no quorum takes what one replica has, marked
+    /// [`Marks::UNCONFIRMED`].
+    Stale = 4,
 }
 
 impl Consistency {
+    /// How many there are.
+    pub const COUNT: usize = 5;
+
     /// The consistency with this code.
     pub const fn from_code(code: u8) -> Option<Self> {
         match code {
@@ -562,7 +568,13 @@ impl Consistency {
             1 => Some(Self::One),
             2 => Some(Self::Quorum),
             3 => Some(Self::All),
+            4 => Some(Self::Stale),
             _ => None,
         }
+    }
+
+    /// Whether it asks for the quorums of the cluster.
+    pub const fn is_configured(self) -> bool {
+        matches!(self, Self::Configured | Self::Stale)
     }
 }

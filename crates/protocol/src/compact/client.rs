@@ -27,6 +27,8 @@ pub struct Frame<'a> {
     pub version: Option<u64>,
     /// How many replicas must agree; the node's default is not sent.
     pub consistency: Consistency,
+    /// With DETAILS: the answer has one byte in the place of a key, the replicas that have agreed.
+    pub counts_replicas: bool,
     /// The key.
     pub key: &'a [u8],
     /// The value.
@@ -44,6 +46,7 @@ impl<'a> Frame<'a> {
             ttl_millis: None,
             version: None,
             consistency: Consistency::Configured,
+            counts_replicas: false,
             key: &[],
             value: &[],
         }
@@ -98,8 +101,11 @@ impl<'a> Frame<'a> {
         if let Some(version) = self.version {
             out.extend_from_slice(&version.to_le_bytes());
         }
-        if self.consistency != Consistency::Configured {
-            out.push(self.consistency as u8);
+        if self.consistency != Consistency::Configured || self.counts_replicas {
+            out.push(
+                self.consistency as u8
+                    | if self.counts_replicas { super::opcode::COUNT_REPLICAS } else { 0 },
+            );
         }
     }
 
@@ -114,7 +120,7 @@ impl<'a> Frame<'a> {
         if self.version.is_some() {
             flags |= request_flags::VERSION;
         }
-        if self.consistency != Consistency::Configured {
+        if self.consistency != Consistency::Configured || self.counts_replicas {
             flags |= request_flags::CONSISTENCY;
         }
         flags
@@ -159,7 +165,12 @@ impl<'o> EntryWriter<'o> {
     /// # Panics
     /// When the key is over 65,535 bytes or the value over 4 GiB.
     pub fn set(&mut self, entry: &Frame<'_>) {
-        let entry = Frame { consistency: Consistency::Configured, flags: 0, ..*entry };
+        let entry = Frame {
+            consistency: Consistency::Configured,
+            counts_replicas: false,
+            flags: 0,
+            ..*entry
+        };
         let key_bytes = u16::try_from(entry.key.len()).expect("a key is below 64 KiB");
         let value_bytes = u32::try_from(entry.value.len()).expect("a value is below 4 GiB");
         self.out.extend_from_slice(&[0, entry.field_flags()]);
@@ -191,6 +202,8 @@ pub struct ResponseFrame<'a> {
     pub opaque: u32,
     /// The request has further answers.
     pub more: bool,
+    /// The item was read without a quorum.
+    pub is_stale: bool,
     /// Which entry of an MGET or MSET it answers.
     pub index: Option<u32>,
     /// Client flags of the item.
@@ -199,7 +212,7 @@ pub struct ResponseFrame<'a> {
     pub ttl_millis: Option<u64>,
     /// The version, if it was requested.
     pub version: Option<u64>,
-    /// The key; only statistics have one, their name.
+    /// The name of a statistic, or the byte that [`Frame::counts_replicas`] asks for; else empty.
     pub key: &'a [u8],
     /// The value. Empty when the response came from [`ResponseFrame::decode_head`].
     pub value: &'a [u8],
@@ -245,6 +258,7 @@ impl<'a> ResponseFrame<'a> {
             status,
             opaque: u32::from_le_bytes([o0, o1, o2, o3]),
             more: flags & response_flags::MORE != 0,
+            is_stale: flags & response_flags::STALE != 0,
             index: None,
             client_flags: 0,
             ttl_millis: None,

@@ -9,7 +9,7 @@ use crate::gather::{Failure, Gathered};
 use crate::{AdminAnswer, Output, Reply};
 use ringlane_types::data::DataItem;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
-use ringlane_types::request::{Hit, ItemRef, Response, Value};
+use ringlane_types::request::{Hit, ItemRef, Marks, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Longest header with all its fields.
@@ -25,6 +25,7 @@ struct Facts<'s> {
     value: Option<Value<'s>>,
     item: Option<ItemRef>,
     more: bool,
+    is_stale: bool,
 }
 
 /// Writes the answer to one request.
@@ -38,7 +39,11 @@ pub fn encode(
 ) {
     let details = form.flags & request_flags::DETAILS != 0;
     match response {
-        Response::Hit(hit) if sends_value(form.opcode) && !details => write_hit(form, hit, out),
+        Response::Hit(hit)
+            if sends_value(form.opcode) && !details && !hit.marks.has(Marks::UNCONFIRMED) =>
+        {
+            write_hit(form, hit, out);
+        }
         Response::Stored { .. } if form.entry == Entry::Only && !details => {
             if form.flags & request_flags::QUIET == 0 {
                 out.bytes(&header(form, 0, Status::Ok, 0, 0));
@@ -106,6 +111,7 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
                 version: details.then_some(hit.cas),
                 value: with_value.then_some(hit.value),
                 item: hit.item,
+                is_stale: hit.marks.has(Marks::UNCONFIRMED),
                 ..Facts::default()
             };
             (Status::Ok, facts)
@@ -155,7 +161,9 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
         }
     };
     if !is_silent(form, status) {
-        write(form, status, &facts, out);
+        let replicas = form.agreement.replicas().filter(|_| details && status == Status::Ok);
+        let replicas = replicas.map(|quorum| if facts.is_stale { 1 } else { quorum });
+        write(form, status, &Facts { key: replicas.as_slice(), ..facts }, out);
     }
 }
 
@@ -261,6 +269,7 @@ fn header(
 fn write(form: CompactForm, status: Status, facts: &Facts<'_>, out: &mut impl Output) {
     let mut head = [0; HEAD_BYTES_MAX];
     let mut flags = if facts.more { response_flags::MORE } else { 0 };
+    flags |= if facts.is_stale { response_flags::STALE } else { 0 };
     let mut at = HEADER_BYTES;
     let mut field = |flag: u8, bytes: &[u8]| {
         flags |= flag;

@@ -4,10 +4,9 @@
 
 use super::decode::{error_frame, reply};
 use super::opcode::{HEADER_BYTES, HELLO_BYTES_MAX};
-use super::{CompactForm, Entry, FrameError, Opcode};
+use super::{Agreement, CompactForm, Entry, FrameError, Opcode};
 use crate::login_step::LoginStep;
 use crate::{AdminCommand, Context, Step};
-use ringlane_types::request::Consistency;
 use ringlane_types::users::Credentials;
 
 /// Tags of the list in a request.
@@ -78,7 +77,7 @@ pub(crate) fn log_in<'b>(input: &'b [u8], context: &Context<'b>) -> LoginStep<'b
             opaque,
             index: 0,
             flags,
-            consistency: Consistency::Configured,
+            agreement: Agreement::default(),
             entry: Entry::Only,
         }),
     })

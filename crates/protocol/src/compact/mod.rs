@@ -34,8 +34,9 @@ pub use login::{client_tag, login_value};
 use ringlane_types::request::Consistency;
 
 pub use opcode::{Kind, OPCODES, Opcode, OpcodeSpec, STATUSES, Status};
-pub use topology::{NodeState, RingFacts, Topology, TopologyNode};
+pub use topology::{HotRoute, NodeState, RingFacts, Topology, TopologyNode};
 
+use crate::Limits;
 use opcode::request_flags;
 
 /// Fixed part of a reply: the parts of the request that its answer must repeat.
@@ -49,8 +50,30 @@ pub struct CompactForm {
     index: u32,
     /// Quiet, any order and details as in the request's flags.
     flags: u8,
-    consistency: Consistency,
+    agreement: Agreement,
     entry: Entry,
+}
+
+/// A consistency in the lower four bits; above them the replicas that it takes, if the client wants to know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Agreement(u8);
+
+impl Agreement {
+    /// What the consistency field of a request of this kind asks for, if it is valid.
+    #[inline]
+    fn read(field: u8, kind: Kind, limits: &Limits) -> Option<Self> {
+        let code = Consistency::from_code(field & !opcode::COUNT_REPLICAS)? as u8;
+        if field == code {
+            return Some(Self(code));
+        }
+        let (reads, writes) = limits.quorums[usize::from(code)];
+        let replicas = if matches!(kind, Kind::Read | Kind::ReadMany) { reads } else { writes };
+        Some(Self(code | replicas << 4))
+    }
+
+    fn replicas(self) -> Option<u8> {
+        Some(self.0 >> 4).filter(|replicas| *replicas > 0)
+    }
 }
 
 /// Position of the answered entry in its request.
@@ -96,6 +119,6 @@ impl CompactForm {
 
     /// The requested consistency.
     pub fn consistency(self) -> Consistency {
-        self.consistency
+        Consistency::from_code(self.agreement.0 & 0xf).unwrap_or_default()
     }
 }

@@ -61,7 +61,12 @@ pub mod response_flags {
     pub const FIELDS: u8 = 0x0f;
     /// The request has further answers.
     pub const MORE: u8 = 0x10;
+    /// The item was read without a quorum, and may be outdated.
+    pub const STALE: u8 = 0x20;
 }
+
+/// In the consistency field of a request: the answer is to say how many replicas have agreed to it.
+pub const COUNT_REPLICAS: u8 = 0x80;
 
 /// Bytes of the fields that the lower four flags of a request announce.
 pub(super) const REQUEST_FIELD_BYTES: [u8; 16] = field_bytes([4, 8, 8, 1]);

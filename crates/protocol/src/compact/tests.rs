@@ -488,7 +488,7 @@ fn statistics_end_with_an_answer_that_has_no_more() {
         opaque: 6,
         index: 0,
         flags: 0,
-        consistency: Consistency::Configured,
+        agreement: Default::default(),
         entry: Entry::Only,
     };
     let mut out = Vec::new();

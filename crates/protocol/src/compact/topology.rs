@@ -8,6 +8,7 @@
 //! ```text
 //! node   state u8 | weight u16 | cores u16 | boot u64 | hash seed u64 | port u16
 //!        | shard port base u16 | address length u8 | address | id length u8 | id
+//!        [| rank u64 | zone length u8 | zone]
 //! ```
 
 use core::net::IpAddr;
@@ -50,6 +51,9 @@ pub mod tag {
     pub const THIS_NODE: u16 = 13;
     /// A node with points on the ring; one tag for each.
     pub const NODE: u16 = 14;
+    /// A key that is read very often: its point u32, and how many nodes from there on its reads may be spread
+    /// over, u8. One tag for each.
+    pub const HOT_KEY: u16 = 15;
 }
 
 /// Maximum nodes of one list.
@@ -58,11 +62,17 @@ pub const NODES_MAX: usize = 1024;
 /// Longest id of a node in bytes.
 pub const NODE_ID_BYTES_MAX: usize = 64;
 
+/// Longest name of a zone in bytes.
+pub const ZONE_BYTES_MAX: usize = 32;
+
+/// Maximum hot keys of one list.
+pub const HOT_KEYS_MAX: usize = 16;
+
 /// Longest list in bytes: all nodes with the longest ids and addresses, plus the other tags.
-pub const LIST_BYTES_MAX: usize = NODES_MAX * (4 + NODE_BYTES_MAX) + 512;
+pub const LIST_BYTES_MAX: usize = NODES_MAX * (4 + NODE_BYTES_MAX) + HOT_KEYS_MAX * 9 + 512;
 
 /// Longest content of a node's tag.
-const NODE_BYTES_MAX: usize = 27 + 16 + 1 + NODE_ID_BYTES_MAX;
+const NODE_BYTES_MAX: usize = 27 + 16 + 1 + NODE_ID_BYTES_MAX + 9 + ZONE_BYTES_MAX;
 
 /// All tags with their names and contents, for the specification and its test.
 pub const TAGS: &[(u16, &str, &str)] = &[
@@ -80,6 +90,7 @@ pub const TAGS: &[(u16, &str, &str)] = &[
     (tag::EPOCH, "epoch", "u64"),
     (tag::THIS_NODE, "this node", "text"),
     (tag::NODE, "node", "see below"),
+    (tag::HOT_KEY, "hot key", "u32, u8"),
 ];
 
 /// How a ring is computed.
@@ -127,6 +138,19 @@ pub struct TopologyNode<'a> {
     pub port: u16,
     /// The port that reaches its core 0; core i has this plus i.
     pub shard_ports: Option<u16>,
+    /// Its zone; empty for none. Replicas are spread over zones.
+    pub zone: &'a str,
+    /// Of the replicas of a key, that with the highest rank is the owner.
+    pub rank: u64,
+}
+
+/// A key whose reads are best spread over several nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HotRoute {
+    /// Its point on the ring.
+    pub point: u32,
+    /// How many nodes answer them: its replicas, then the next nodes of the ring.
+    pub readers: u8,
 }
 
 /// The answer to HELLO.
@@ -160,6 +184,8 @@ pub struct Topology<'a> {
     pub this_node: &'a str,
     /// The nodes with points on the ring, by id; at most [`NODES_MAX`] are sent.
     pub nodes: Vec<TopologyNode<'a>>,
+    /// Keys that are read very often; at most [`HOT_KEYS_MAX`] are sent.
+    pub hot_keys: Vec<HotRoute>,
 }
 
 impl Default for Topology<'_> {
@@ -180,6 +206,7 @@ impl Default for Topology<'_> {
             epoch: 0,
             this_node: "",
             nodes: Vec::new(),
+            hot_keys: Vec::new(),
         }
     }
 }
@@ -228,6 +255,9 @@ impl<'a> Topology<'a> {
             node.write(&mut content);
             put(tag::NODE, &content);
         }
+        for HotRoute { point, readers } in self.hot_keys.iter().take(HOT_KEYS_MAX) {
+            put(tag::HOT_KEY, &[&point.to_le_bytes()[..], &[*readers]].concat());
+        }
         list
     }
 
@@ -266,6 +296,10 @@ impl<'a> Topology<'a> {
                     topology.nodes.push(TopologyNode::read(content)?);
                 }
                 tag::NODE => return Err(FrameError::ValueLength),
+                tag::HOT_KEY if topology.hot_keys.len() < HOT_KEYS_MAX => {
+                    let [point @ .., readers] = exactly::<5>(content)?;
+                    topology.hot_keys.push(HotRoute { point: u32::from_le_bytes(point), readers });
+                }
                 _ => {}
             }
         }
@@ -306,9 +340,15 @@ impl<'a> TopologyNode<'a> {
         let id = &self.id.as_bytes()[..self.id.len().min(NODE_ID_BYTES_MAX)];
         out.push(id.len() as u8);
         out.extend_from_slice(id);
+        if self.rank > 0 || !self.zone.is_empty() {
+            let zone = &self.zone.as_bytes()[..self.zone.len().min(ZONE_BYTES_MAX)];
+            out.extend_from_slice(&self.rank.to_le_bytes());
+            out.push(zone.len() as u8);
+            out.extend_from_slice(zone);
+        }
     }
 
-    /// Decodes the content of its tag. Content after the id is reserved for later versions.
+    /// Decodes the content of its tag. Content after the zone is reserved for later versions.
     fn read(content: &'a [u8]) -> Result<Self, FrameError> {
         let ([state], rest) = first(content)?;
         let (weight, rest) = first(rest)?;
@@ -324,8 +364,14 @@ impl<'a> TopologyNode<'a> {
             16 => first::<16>(rest).map(|(ip, rest)| (Some(IpAddr::from(ip)), rest))?,
             _ => return Err(FrameError::ValueLength),
         };
-        let ([length], rest) = first(rest)?;
-        let id = text(rest.get(..length.into()).ok_or(FrameError::ValueLength)?)?;
+        let (id, rest) = short_text(rest)?;
+        let (rank, zone) = match rest {
+            [] => (0, ""),
+            _ => {
+                let (rank, rest) = first(rest)?;
+                (u64::from_le_bytes(rank), short_text(rest)?.0)
+            }
+        };
         let state = match state {
             0 => NodeState::Alive,
             1 => NodeState::Suspect,
@@ -335,6 +381,8 @@ impl<'a> TopologyNode<'a> {
         Ok(Self {
             id,
             state,
+            zone,
+            rank,
             weight: u16::from_le_bytes(weight),
             boot: u64::from_le_bytes(boot),
             core_count: u16::from_le_bytes(core_count),
@@ -353,6 +401,13 @@ fn first<const N: usize>(content: &[u8]) -> Result<([u8; N], &[u8]), FrameError>
 
 fn exactly<const N: usize>(content: &[u8]) -> Result<[u8; N], FrameError> {
     content.try_into().map_err(|_| FrameError::ValueLength)
+}
+
+/// A text behind its length, and the rest.
+fn short_text(content: &[u8]) -> Result<(&str, &[u8]), FrameError> {
+    let ([length], rest) = first(content)?;
+    let (bytes, rest) = rest.split_at_checked(length.into()).ok_or(FrameError::ValueLength)?;
+    Ok((text(bytes)?, rest))
 }
 
 fn text(content: &[u8]) -> Result<&str, FrameError> {
@@ -386,6 +441,8 @@ mod tests {
             ip: Some([127, 0, 0, 1].into()),
             port: 11211,
             shard_ports: Some(21000),
+            zone: "east",
+            rank: 3,
         };
         let far = Some(IpAddr::from([0x20, 1, 0xd, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 9]));
         let second = TopologyNode { id: "größe", ip: far, shard_ports: None, ..first };
@@ -394,6 +451,7 @@ mod tests {
             ring: Some(RingFacts { points_per_weight: 150, replicas: 3, hash: "md5" }),
             epoch: 5,
             this_node: "a",
+            hot_keys: vec![HotRoute { point: 77, readers: 5 }],
             nodes: vec![first, TopologyNode { state: NodeState::Suspect, ..second }, unmet],
             ..example()
         }
@@ -434,7 +492,12 @@ mod tests {
     #[test]
     fn the_longest_list_is_within_its_bound() {
         let id = "i".repeat(NODE_ID_BYTES_MAX);
-        let node = TopologyNode { id: &id, ip: Some([0; 16].into()), ..TopologyNode::default() };
+        let node = TopologyNode {
+            id: &id,
+            zone: &id[..ZONE_BYTES_MAX],
+            ip: Some([0; 16].into()),
+            ..TopologyNode::default()
+        };
         let nodes = vec![node; NODES_MAX];
         let full = Topology { this_node: &id, nodes, ..clustered() };
         assert!(full.to_bytes().len() <= LIST_BYTES_MAX);

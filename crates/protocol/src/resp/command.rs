@@ -355,9 +355,9 @@ commands! {
     Reset b"RESET" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes, names or closes connections.
     Client b"CLIENT" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Allows reads from replicas. They are always allowed, so it has no effect.
+    /// Lets any one replica answer the connection's reads, whatever the read quorum is.
     ReadOnly b"READONLY" 1 "", None, Keys::NONE, Each, CONNECTION;
-    /// Reverts READONLY. It has no effect.
+    /// Reverts READONLY.
     ReadWrite b"READWRITE" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes commands.
     Command b"COMMAND" -1 "", None, Keys::NONE, Each, CONNECTION;

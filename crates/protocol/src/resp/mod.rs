@@ -60,12 +60,17 @@ pub struct RespForm {
     pub version3: bool,
     /// Which of several keys this answers.
     part: Part,
-    /// The client wants to hear when a key that this reads changes.
-    is_tracked: bool,
+    /// [`TRACKED`] and [`RELAXED`].
+    wishes: u8,
     /// The elements of the list that begins with this answer; 0 if none does, [`NO_ANSWER`] if nothing is
     /// written.
     list: u32,
 }
+
+/// The client wants to hear when a key that this reads changes.
+const TRACKED: u8 = 1;
+/// The client is content with what one replica has.
+const RELAXED: u8 = 2;
 
 /// Longer than any list.
 const NO_ANSWER: u32 = u32::MAX;
@@ -83,7 +88,7 @@ enum Part {
 impl RespForm {
     /// The form of a whole answer to this command.
     pub const fn new(command: RespCommand, version3: bool) -> Self {
-        Self { command, version3, part: Part::Only, is_tracked: false, list: 0 }
+        Self { command, version3, part: Part::Only, wishes: 0, list: 0 }
     }
 
     /// The form of an answer that the client does not want.
@@ -95,13 +100,24 @@ impl RespForm {
     /// The form of a read whose client wants to hear when the key changes.
     #[must_use]
     pub(crate) fn tracked(self) -> Self {
-        Self { is_tracked: true, ..self }
+        Self { wishes: self.wishes | TRACKED, ..self }
+    }
+
+    /// The form of a read that any one replica may answer.
+    #[must_use]
+    pub(crate) fn relaxed(self) -> Self {
+        Self { wishes: self.wishes | RELAXED, ..self }
+    }
+
+    #[inline]
+    pub(crate) fn is_relaxed(self) -> bool {
+        self.wishes & RELAXED != 0
     }
 
     /// Whether the client wants to hear when a key that this reads changes.
     #[inline]
     pub fn is_tracked(self) -> bool {
-        self.is_tracked
+        self.wishes & TRACKED != 0
     }
 
     /// Whether the client wants an answer.

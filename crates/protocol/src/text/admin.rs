@@ -45,6 +45,7 @@ pub(super) fn decode<'b>(line: Line<'b>, context: &Context<'b>) -> Step<'b> {
         }
         FlushAll => flush_all(tokens, noreply, context.now),
         Verbosity => verbosity(tokens),
+        Consistency => consistency(tokens),
         CacheMemlimit => memory_limit(tokens),
         Shutdown => {
             let mode_is_known = matches!(tokens.rest(), b"" | b"graceful");
@@ -124,6 +125,19 @@ fn flush_all<'b>(mut tokens: Tokens<'b>, noreply: bool, now: Instant) -> Outcome
         Instant::from_millis(Deadline::from_exptime(delay.into(), now).as_millis())
     };
     Ok(AdminCommand::FlushAll { databases: Databases::FIRST, at })
+}
+
+/// `consistency one|quorum|all|stale|default [noreply]`.
+fn consistency<'b>(mut tokens: Tokens<'b>) -> Outcome<'b> {
+    use ringlane_types::request::Consistency::*;
+    Ok(AdminCommand::SetConsistency(match tokens.next() {
+        Some(b"one") => One,
+        Some(b"quorum") => Quorum,
+        Some(b"all") => All,
+        Some(b"stale") => Stale,
+        Some(b"default") => Configured,
+        _ => return Err(Refusal::Line(b"CLIENT_ERROR use one, quorum, all, stale or default\r\n")),
+    }))
 }
 
 /// `verbosity <level> [noreply]`.

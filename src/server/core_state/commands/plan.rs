@@ -43,7 +43,7 @@ pub(super) enum CommandPlan {
     Flush(Databases, Instant),
     /// That the keys of two databases change places.
     Swap([Database; 2]),
-    /// A list of so many items at most.
+    /// A list of this many items at most.
     ListItems(ItemsQuery, u32),
     /// What this collects, beginning with this core.
     Walk(Box<dyn Walk>, u32),
@@ -74,15 +74,8 @@ impl CoreState {
                 self.counters.cmd_flush += 1;
                 CommandPlan::Answer(AdminAnswer::FlushNotAllowed)
             }
-            AdminCommand::FlushAll { databases, at } => {
-                self.counters.cmd_flush += 1;
-                self.node.set_flushed_at(at.max(self.now));
-                if self.engine.coordinator().is_none() {
-                    return CommandPlan::Flush(databases, at);
-                }
-                let query = CoreQuery::FlushAll(databases, at);
-                CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), query)
-            }
+            AdminCommand::FlushAll { databases, at } => self.plan_flush(databases, at),
+            AdminCommand::SetConsistency(_) => CommandPlan::Answer(AdminAnswer::Done),
             AdminCommand::Verbosity(level) => {
                 self.node.set_verbosity(level);
                 CommandPlan::Answer(AdminAnswer::Done)
@@ -133,6 +126,16 @@ impl CoreState {
             AdminCommand::Denied(_) => unreachable!("the engine has answered it"),
             AdminCommand::SetKnob(knob) => CommandPlan::Answer(self.node.knobs().apply(knob)),
         }
+    }
+
+    fn plan_flush(&mut self, databases: Databases, at: Instant) -> CommandPlan {
+        self.counters.cmd_flush += 1;
+        self.node.set_flushed_at(at.max(self.now));
+        if self.engine.coordinator().is_none() {
+            return CommandPlan::Flush(databases, at);
+        }
+        let query = CoreQuery::FlushAll(databases, at);
+        CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), query)
     }
 
     /// Plans the answer to a client that has just logged in.

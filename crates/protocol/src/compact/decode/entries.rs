@@ -1,19 +1,19 @@
 //! The entries of MGET and MSET.
 
 use super::super::opcode::{ENTRY_HEAD_BYTES, REQUEST_FIELD_BYTES, request_flags};
-use super::super::{CompactForm, Entry, Opcode};
+use super::super::{Agreement, CompactForm, Entry, Opcode};
 use super::Head;
 use super::operation::{Fields, reply, request};
 use crate::{Context, Step};
 use ringlane_types::key::KEY_BYTES_MAX;
-use ringlane_types::request::{Consistency, Get, Operation};
+use ringlane_types::request::{Get, Operation};
 
 /// A frame of several entries, so far.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entries {
     pub opcode: Opcode,
     pub flags: u8,
-    pub consistency: Consistency,
+    pub agreement: Agreement,
     pub opaque: u32,
     /// Bytes of the frame from here on; never 0.
     pub bytes_left: u64,
@@ -30,7 +30,7 @@ impl Entries {
             opaque: self.opaque,
             index: self.index,
             flags: self.flags,
-            consistency: self.consistency,
+            agreement: self.agreement,
             entry,
         }
     }

@@ -5,11 +5,11 @@
 //! decoder stores only the remaining length of the frame.
 
 use super::opcode::{HEADER_BYTES, REQUEST_FIELD_BYTES, request_flags, response_flags};
-use super::{CompactForm, Entry, Kind, Opcode, OpcodeSpec};
+use super::{Agreement, CompactForm, Entry, Kind, Opcode, OpcodeSpec};
 use crate::{AdminCommand, Answer, Context, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::key::{Database, Databases, KEY_BYTES_MAX};
-use ringlane_types::request::{Body, Consistency, Delete, Get, Operation};
+use ringlane_types::request::{Body, Delete, Get, Operation};
 
 mod entries;
 mod error;
@@ -102,7 +102,7 @@ impl CompactDecoder {
         let value_at = key_at + key_bytes as usize;
         let Some(key) = input.get(key_at..value_at) else { return Step::Incomplete };
         let fields = Fields::read(flags, &input[HEADER_BYTES..key_at]);
-        let Some(consistency) = Consistency::from_code(fields.consistency) else {
+        let Some(agreement) = Agreement::read(fields.consistency, spec.kind, context.limits) else {
             return self.refuse(FrameError::Consistency, header, context);
         };
         let form = CompactForm {
@@ -110,7 +110,7 @@ impl CompactDecoder {
             opaque,
             index: 0,
             flags,
-            consistency,
+            agreement,
             entry: Entry::Only,
         };
         let head = Head { value_at, value_bytes, key, fields };
@@ -144,7 +144,7 @@ impl CompactDecoder {
                 let entries = Entries {
                     opcode: spec.opcode,
                     flags,
-                    consistency,
+                    agreement,
                     opaque,
                     bytes_left: value_bytes.into(),
                     index: 0,
@@ -288,7 +288,7 @@ fn plain_get<'b>(input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
         opaque: u32::from_le_bytes([o0, o1, o2, o3]),
         index: 0,
         flags,
-        consistency: Consistency::Configured,
+        agreement: Agreement::default(),
         entry: Entry::Only,
     };
     Some(Step::Request {

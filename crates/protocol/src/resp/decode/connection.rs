@@ -63,7 +63,10 @@ impl RespDecoder {
                 _ => Err(wrong_number(command)),
             },
             Echo => Ok(call.echo()),
-            ReadOnly | ReadWrite => Ok(call.word("OK")),
+            ReadOnly | ReadWrite => {
+                self.choose_consistency(command == ReadOnly);
+                Ok(call.word("OK"))
+            }
             Time => Ok(call.data(|answer| {
                 answer.list(2);
                 let millis = context.now.as_millis();

@@ -1,5 +1,6 @@
-//! What clients choose for all of their requests: whether these are answered (CLIENT REPLY) and whether they
-//! count as uses of items (CLIENT NO-TOUCH). What it is told of changes is chosen next door.
+//! What clients choose for all of their requests: whether these are answered (CLIENT REPLY), whether they
+//! count as uses of items (CLIENT NO-TOUCH), and whether one replica may answer its reads (READONLY). What it is
+//! told of changes is chosen next door.
 //!
 //! Hardly anybody does, so that most requests only look whether there is anything to look at here.
 
@@ -7,7 +8,7 @@ use super::tracking::Tracked;
 use super::{Facts, RespDecoder};
 use crate::resp::RespCommand;
 use crate::resp::options::{Refusal, is_on};
-use crate::{Context, Step};
+use crate::{Context, Reply, ReplyForm, Step};
 use ringlane_types::request::{Operation, Request};
 
 /// What a client has chosen.
@@ -16,6 +17,8 @@ pub(super) struct Habits {
     answers: Answers,
     /// Its reads do not count as uses.
     leaves_no_trace: bool,
+    /// Any one replica may answer its reads.
+    is_relaxed: bool,
     /// It is told of changes.
     tracked: Tracked,
 }
@@ -50,6 +53,11 @@ impl RespDecoder {
         Ok(())
     }
 
+    /// `READONLY` or `READWRITE`
+    pub(super) fn choose_consistency(&mut self, is_relaxed: bool) {
+        self.set_habits(Habits { is_relaxed, ..self.habits() });
+    }
+
     /// Of which changes the client hears.
     pub(super) fn tracked(&self) -> Tracked {
         self.habits().tracked
@@ -73,7 +81,15 @@ impl RespDecoder {
     #[cold]
     pub(super) fn next_by_habit<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         let mut step = self.next_usual(input, context);
-        let Habits { answers, leaves_no_trace, .. } = self.habits();
+        let Habits { answers, leaves_no_trace, is_relaxed, .. } = self.habits();
+        if is_relaxed
+            && let Step::Request {
+                request, reply: Reply { form: ReplyForm::Resp(form), .. }, ..
+            } = &mut step
+            && !request.operation.may_change()
+        {
+            *form = form.relaxed();
+        }
         if leaves_no_trace
             && self.command != Some(RespCommand::Touch)
             && let Step::Request { request: Request { operation: Operation::Get(get), .. }, .. } =

@@ -127,7 +127,7 @@ fn get_hit(hit: &Hit<'_>, value: bool, tail: &[u8], now: Instant, out: &mut impl
     if hit.marks.has(Marks::WIN_SENT) {
         line.push(b" Z");
     }
-    if hit.marks.has(Marks::STALE) {
+    if hit.marks.has(Marks::STALE) || hit.marks.has(Marks::UNCONFIRMED) {
         line.push(b" X");
     }
     if hit.marks.has(Marks::WON) {
