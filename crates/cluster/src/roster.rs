@@ -15,10 +15,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::identity::{Boot, NodeKey};
 use super::version::TieBreaker;
-use ringlane_ring::{NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters};
+use ringlane_ring::{
+    NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
+};
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-/// No cluster takes so many decisions; a roster that claims to be later is not followed.
+/// No cluster takes this many decisions; a roster that claims to be later is not followed.
 const EPOCH_MAX: u64 = 1 << 48;
 
 const _: () = {
@@ -39,6 +41,10 @@ pub struct RosterMember {
     pub boot: Boot,
     /// Its weight on the ring; 0 while it is replaced.
     pub weight: u32,
+    /// Its zone; empty for none.
+    pub zone: Box<str>,
+    /// Its [rank](RingNode::rank) among replicas.
+    pub rank: u64,
     /// Its slot, unique in this roster: the tie-break of its versions.
     pub slot: u16,
     /// Its gossip address.
@@ -48,6 +54,12 @@ pub struct RosterMember {
 }
 
 impl RosterMember {
+    /// A member of weight 1, without zone and rank, that has one address for gossip and links.
+    pub fn new(id: &str, boot: Boot, address: SocketAddr) -> Self {
+        let (key, zone, gossip, link) = (NodeKey::of(id), Box::default(), address, address);
+        Self { id: id.into(), key, boot, weight: 1, zone, rank: 0, slot: 0, gossip, link }
+    }
+
     /// Whether others hold its keys until it returns.
     pub fn is_replaced(&self) -> bool {
         self.weight == 0
@@ -208,8 +220,11 @@ impl Roster {
 
     /// The ring on which the members have their points.
     pub fn ring(&self, parameters: RingParameters) -> Result<Ring, RingError> {
-        let node =
-            |member: &RosterMember| RingNode { id: (&*member.id).into(), weight: member.weight };
+        let node = |member: &RosterMember| RingNode {
+            zone: member.zone.clone(),
+            rank: member.rank,
+            ..RingNode::new(&*member.id, member.weight)
+        };
         Ring::new(self.epoch, parameters, self.members.iter().map(node))
     }
 
@@ -241,15 +256,40 @@ impl Roster {
 
     /// Appends the roster to a message.
     pub fn write(&self, out: &mut impl Writer) {
+        self.write_after(None, out);
+    }
+
+    /// The same behind `former`, if there is one: a member of both is named by its position there, from 1.
+    pub(crate) fn write_after(&self, former: Option<&Self>, out: &mut impl Writer) {
         out.put_u64(self.epoch);
         out.put_u64(self.parent);
         out.put_u16(self.next_slot);
         out.put_u16(self.members.len() as u16);
-        self.members.iter().for_each(|member| member.write(out));
+        for member in &self.members {
+            let Some(Self { members: known, .. }) = former else {
+                member.write(out);
+                continue;
+            };
+            match known.binary_search_by(|known| known.id.cmp(&member.id)) {
+                Ok(at) if known[at] == *member => out.put_u16(at as u16 + 1),
+                _ => {
+                    out.put_u16(0);
+                    member.write(out);
+                }
+            }
+        }
     }
 
     /// Decodes one from a message; rejects rosters that cannot have been decided.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Self::read_after(None, reader)
+    }
+
+    /// Decodes what [`Roster::write_after`] has written.
+    pub(crate) fn read_after(
+        former: Option<&Self>,
+        reader: &mut Reader<'_>,
+    ) -> Result<Self, CodecError> {
         let (epoch, parent) = (reader.u64()?, reader.u64()?);
         let (next_slot, count) = (reader.u16()?, reader.u16()?);
         if next_slot >= TieBreaker::SLOTS || !(1..=NODES_MAX).contains(&(count as usize)) {
@@ -258,8 +298,14 @@ impl Roster {
         if !(1..=EPOCH_MAX).contains(&epoch) {
             return Err(CodecError::Unknown);
         }
-        let members =
-            (0..count).map(|_| RosterMember::read(reader)).collect::<Result<Vec<_>, _>>()?;
+        let member = |_| {
+            let Some(former) = former else { return RosterMember::read(reader) };
+            match usize::from(reader.u16()?).checked_sub(1) {
+                Some(at) => former.members.get(at).cloned().ok_or(CodecError::Unknown),
+                None => RosterMember::read(reader),
+            }
+        };
+        let members = (0..count).map(member).collect::<Result<Vec<_>, _>>()?;
         let roster = Self { epoch, parent, next_slot, members, digest: 0 }.with_digest();
         if roster.is_well_formed() { Ok(roster) } else { Err(CodecError::Unknown) }
     }
@@ -285,17 +331,21 @@ impl RosterMember {
         out.put_u16(self.slot);
         out.put_address(self.gossip);
         out.put_address(self.link);
+        out.put_short(self.zone.as_bytes());
+        out.put_u64(self.rank);
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let id = reader.text()?;
         let (boot, weight, slot) = (Boot(reader.u64()?), reader.u16()? as u32, reader.u16()?);
         let (gossip, link) = (reader.address()?, reader.address()?);
-        let weight_valid = weight <= ringlane_ring::WEIGHT_MAX;
-        if id.len() > NODE_ID_BYTES_MAX || !weight_valid || slot >= TieBreaker::SLOTS {
+        let zone = std::str::from_utf8(reader.short()?).or(Err(CodecError::Unknown))?;
+        let rank = reader.u64()?;
+        let are_short = id.len() <= NODE_ID_BYTES_MAX && zone.len() <= ZONE_BYTES_MAX;
+        if !are_short || weight > ringlane_ring::WEIGHT_MAX || slot >= TieBreaker::SLOTS {
             return Err(CodecError::Unknown);
         }
-        Ok(Self { id: id.into(), key: NodeKey::of(id), boot, weight, slot, gossip, link })
+        Ok(Self { weight, zone: zone.into(), rank, slot, link, ..Self::new(id, boot, gossip) })
     }
 }
 
@@ -346,16 +396,7 @@ pub(super) mod tests {
     use super::*;
 
     pub(crate) fn member(id: &str, boot: u64) -> RosterMember {
-        let address = SocketAddr::new([127, 0, 0, 1].into(), 7946);
-        RosterMember {
-            id: id.into(),
-            key: NodeKey::of(id),
-            boot: Boot(boot),
-            weight: 1,
-            slot: 0,
-            gossip: address,
-            link: address,
-        }
+        RosterMember::new(id, Boot(boot), SocketAddr::new([127, 0, 0, 1].into(), 7946))
     }
 
     fn removal(id: &str, boot: u64) -> RosterChange {
@@ -441,7 +482,12 @@ pub(super) mod tests {
     #[test]
     fn a_roster_survives_the_wire_with_its_digest() {
         let roster = Roster::initial(member("a", 1), 7)
-            .with(&[RosterChange::Add(RosterMember { weight: 9, ..member("größe", 3) })])
+            .with(&[RosterChange::Add(RosterMember {
+                weight: 9,
+                zone: "east".into(),
+                rank: 4,
+                ..member("größe", 3)
+            })])
             .unwrap();
         let mut bytes = Vec::new();
         roster.write(&mut bytes);

@@ -125,7 +125,10 @@ impl ConsensusMessage {
             ConsensusMessage::Chain(rosters) => {
                 out.put_u8(6);
                 out.put_u8(rosters.len() as u8);
-                rosters.iter().for_each(|roster| roster.write(out));
+                let mut former = None;
+                rosters
+                    .iter()
+                    .for_each(|roster| roster.write_after(former.replace(&**roster), out));
             }
             ConsensusMessage::RequestChain { digest } => {
                 out.put_u8(7);
@@ -166,8 +169,14 @@ impl ConsensusMessage {
                 if count > CHAIN_MAX {
                     return Err(CodecError::Unknown);
                 }
-                let rosters = (0..count).map(|_| Roster::read(reader).map(Arc::new));
-                ConsensusMessage::Chain(rosters.collect::<Result<_, _>>()?)
+                let mut rosters: Vec<Arc<Roster>> = Vec::new();
+                for _ in 0..count {
+                    rosters.push(Arc::new(Roster::read_after(
+                        rosters.last().map(Arc::as_ref),
+                        reader,
+                    )?));
+                }
+                ConsensusMessage::Chain(rosters)
             }
             7 => ConsensusMessage::RequestChain { digest: reader.u64()? },
             8 => ConsensusMessage::RequestChange(RosterChange::read(reader)?),
