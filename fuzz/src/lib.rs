@@ -33,7 +33,7 @@ fn limits() -> Limits {
         multiget_line_bytes_max: 1 << 20,
         body_bytes_streamed: 64,
         transaction_bytes_max: 1 << 20,
-        databases: 16,
+        ..Limits::default()
     }
 }
 

@@ -33,7 +33,7 @@ fn answers(core_count: u32, input: &[u8], piece: usize) -> Vec<u8> {
             multiget_line_bytes_max: 1 << 20,
             body_bytes_streamed: 64,
             transaction_bytes_max: 1 << 20,
-            databases: 16,
+            ..Limits::default()
         },
         pipeline_requests_max: 40,
         pipeline_bytes_max: 1 << 20,

@@ -12,7 +12,8 @@ use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster::message::{
-    Forward, ForwardOutcome, Message, Messages, NodeMessage, OperationId, ReadOutcome, WriteOutcome,
+    Forward, ForwardOutcome, LeaseMessage, Message, Messages, NodeMessage, OperationId,
+    ReadOutcome, WriteOutcome,
 };
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::{Content, Live, Record, RetentionTimes};
@@ -94,17 +95,7 @@ fn key_of(number: u8) -> NodeKey {
 fn views(replicas: u8) -> Vec<Arc<View>> {
     let member = |number: u8, boot| {
         let address = ([127, 0, 0, number], 7000).into();
-        let id: Arc<str> = format!("n{number}").into();
-        let key = NodeKey::of(&id);
-        RosterMember {
-            id,
-            key,
-            boot: Boot(boot),
-            weight: 1,
-            slot: 0,
-            gossip: address,
-            link: address,
-        }
+        RosterMember::new(&format!("n{number}"), Boot(boot), address)
     };
     let mut roster = Roster::initial(member(1, 1), 5);
     let mut rosters = Vec::new();
@@ -146,7 +137,7 @@ impl Core {
             pipeline_bytes_max: 1 << 20,
         });
         let coordinator = Coordinator::new(key_of(1), Boot(1), settings);
-        engine.join_cluster(coordinator, &RetentionTimes::default());
+        engine.join_cluster(coordinator, &RetentionTimes::default(), 0);
         let mut core = Self {
             engine,
             now: NOW,
@@ -245,6 +236,14 @@ impl Core {
                 }
                 continue;
             }
+            if LeaseMessage::is_one(message) {
+                if let LeaseMessage::Lease { ticket, .. } | LeaseMessage::Revoke { ticket, .. } =
+                    LeaseMessage::read(message).expect("own encoding")
+                {
+                    self.operations.push(ticket);
+                }
+                continue;
+            }
             match Message::read(message).expect("own encoding") {
                 Message::Write { operation: OperationId(number), .. }
                 | Message::Read { operation: OperationId(number), .. }
@@ -330,6 +329,7 @@ impl Core {
             deadline: choices.deadline(self.now),
             flags: choices.byte() as u32,
             marks: choices.byte(),
+            token: choices.flag().then_some(7),
             value: Value::Whole(value),
         };
         Record { version, content: Content::Live(live) }
@@ -339,7 +339,8 @@ impl Core {
         let from = Peer { node: key_of(2 + choices.byte() % 4), core: choices.byte() as u16 % 2 };
         let mut body = Vec::new();
         match choices.byte() % 16 {
-            0..=10 => self.message(choices, &mut body),
+            0..=9 => self.message(choices, &mut body),
+            10 => self.lease_message(choices, &mut body),
             11..=14 => self.node_message(choices, &mut body),
             _ => {
                 let raw = choices.bytes();
@@ -398,6 +399,7 @@ impl Core {
                     QuorumNotReached { needed: 2, reached: 1 },
                     Unknown,
                     NotBegun,
+                    Outdated,
                 ]);
                 self.response(value, choices, &mut inner);
                 Message::ForwardReply { operation, outcome, version, response: &inner }
@@ -435,9 +437,29 @@ impl Core {
                     consistency,
                     point,
                     after,
+                    is_fixed: choices.flag(),
                     request: &inner,
                 })
             }
+        };
+        message.write(out);
+    }
+
+    fn lease_message(&self, choices: &mut Choices<'_>, out: &mut Vec<u8>) {
+        let (ticket, key, value) =
+            (choices.pick(&self.operations), a_key(choices), choices.bytes());
+        let message = match choices.byte() % 4 {
+            0 => {
+                let duration = Duration::from_millis(5 * u64::from(choices.byte()));
+                let (stamp, known) = (self.stamp(choices), self.version(choices));
+                LeaseMessage::Lease { ticket, stamp, duration, known, key }
+            }
+            1 => {
+                let record = choices.flag().then(|| self.record(value, choices));
+                LeaseMessage::Granted { ticket, key, record }
+            }
+            2 => LeaseMessage::Revoke { ticket, key },
+            _ => LeaseMessage::Released { ticket, key },
         };
         message.write(out);
     }
@@ -467,7 +489,8 @@ impl Core {
         match choices.byte() % 9 {
             0 => {
                 let settled = choices.byte() as u64 % 8;
-                NodeMessage::Status { stamp, epoch, settled, flushed }.write(out);
+                NodeMessage::Status { stamp, epoch, settled, flushed, hot: choices.bytes() }
+                    .write(out);
             }
             1 => {
                 let (cursor, bytes_max) = (choices.number(), choices.number() as u32);
@@ -481,7 +504,14 @@ impl Core {
                 }
                 choices.tamper(&mut inner);
                 let (cursor, next) = (choices.byte() as u64 % 2, choices.flag().then_some(1));
-                NodeMessage::Pulled { epoch, cursor, next, merges: &inner }.write(out);
+                NodeMessage::Pulled {
+                    epoch,
+                    cursor,
+                    next,
+                    expected_bytes: choices.number(),
+                    merges: &inner,
+                }
+                .write(out);
             }
             4 => {
                 let digest = choices.byte();
@@ -548,7 +578,7 @@ impl Core {
             self.settle();
         }
         let coordinator = self.engine.coordinator().expect("one of a cluster's");
-        assert_eq!(coordinator.operations(), 0, "something is under way for ever");
+        assert_eq!(coordinator.operations(), 0, "something is under way forever");
         self.engine.shard.check_invariants();
     }
 }
@@ -559,5 +589,5 @@ fn a_key(choices: &mut Choices<'_>) -> Key<'static> {
 
 fn consistency(choices: &mut Choices<'_>) -> Consistency {
     use Consistency::*;
-    choices.pick(&[Configured, Configured, Configured, One, Quorum, All])
+    choices.pick(&[Configured, Configured, Configured, One, Quorum, All, Stale])
 }

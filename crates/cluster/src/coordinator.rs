@@ -31,8 +31,10 @@
 //!
 //! Nothing here blocks: operations in progress are in a table, replies find them by id, and a check
 //! every [`CHECK_EVERY`] resends what was lost, asks further replicas or gives up. Reads ask another
-//! one sooner (`hedging`). What each does is
-//! its phase; see `operation`, and `progress` for what drives it.
+//! one sooner (`hedging`). What each does is its phase; see `operation`, and `progress` for what drives it.
+//!
+//! Reads have three short cuts: to the nearest replica (`spreading`), to none at all for a hot key (`leases`), and
+//! past a quorum that cannot be had (`stale`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,11 +44,11 @@ use arrayvec::ArrayVec;
 
 use super::breaker::BreakerState;
 use super::flushed::Flushed;
-use super::hints::{HintCounters, Hints};
-use super::hot_keys::{HotKey, HotKeys};
+use super::hints::Hints;
+use super::hot_keys::HotKeys;
 use super::identity::{Boot, NodeKey};
 use super::link::{Peer, PeerBuffer};
-use super::message::{Message, NodeMessage, OperationId};
+use super::message::{LeaseMessage, Message, NodeMessage, OperationId};
 use super::peers::{BreakerChange, BreakerCounters, Peers};
 use super::promises::Promises;
 use super::roster::RosterMember;
@@ -68,9 +70,11 @@ mod completion;
 mod congested;
 mod duties;
 mod forwarding;
+mod grants;
 mod handoff;
 mod hedging;
 mod key_queue;
+mod leases;
 mod newest;
 mod notices;
 mod on_demand_transfer;
@@ -83,10 +87,13 @@ mod range_transfer;
 mod reading;
 mod replica;
 mod replicas;
+mod report;
 mod routing;
 mod serving;
 mod settings;
 mod shared;
+mod spreading;
+mod stale;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -96,14 +103,19 @@ use anti_entropy::AntiEntropy;
 use attempts::Attempts;
 use congested::{RoomQueues, Sent};
 use duties::Duties;
+use grants::Grants;
+pub use grants::LEASE_MAX;
 use hedging::Hedging;
 use key_queue::{KeyQueues, QueueKey};
+pub use leases::LeaseSettings;
+use leases::Leases;
 use operation::{Asked, Kind, Origin, Progress};
 use operations::Operations;
 use phase::Phase;
 use range_source::RangeSource;
 use range_transfer::RangeTransfers;
 pub use settings::{CoordinatorCounters, CoordinatorSettings};
+use spreading::Spreading;
 use topology::Topology;
 
 /// How often an operation in progress is checked.
@@ -157,6 +169,12 @@ pub trait Effects {
         true
     }
 
+    /// The time at this very moment. That of the turn, `now`, is too old for a lease if the process was stopped
+    /// since.
+    fn present_time(&self, now: Instant) -> Instant {
+        now
+    }
+
     /// Answers a client's request.
     fn answer(&mut self, asker: ClientRef, response: &Response<'_>);
 
@@ -198,6 +216,11 @@ pub struct Coordinator {
     attempts: Attempts,
     promises: Promises,
     hot_keys: HotKeys,
+    leases: Leases,
+    grants: Grants,
+    spreading: Spreading,
+    /// The newest version up to which any database is flushed.
+    flushed: Version,
     transfers: RangeTransfers,
     range_source: RangeSource,
     anti_entropy: AntiEntropy,
@@ -242,6 +265,7 @@ impl Coordinator {
         assert!(settings.retention.tombstones_outlive_hints(), "a hint would undo a deletion");
         assert!(settings.hints.age_max <= settings.retention.hint, "a hint outlives its tombstone");
         assert!(settings.operations_max > 0 && settings.fill_bytes_per_second > 0);
+        assert!(settings.leases.duration <= LEASE_MAX, "no replica would grant it");
         let hasher = || settings.hash_secret.table_hasher();
         let peers = Peers::new(settings.breaker, hasher());
         let mut timers = Timers::default();
@@ -260,6 +284,10 @@ impl Coordinator {
             attempts: Attempts::new(settings.hash_secret.clone()),
             promises: Promises::default(),
             hot_keys: HotKeys::new(settings.hot_keys, hasher()),
+            leases: Leases::new(settings.hot_keys.cache_bytes_max, hasher()),
+            grants: Grants::new(hasher()),
+            spreading: Spreading::new(me, hasher()),
+            flushed: Version::NONE,
             transfers: RangeTransfers::new(hasher()),
             range_source: RangeSource::default(),
             anti_entropy: AntiEntropy::default(),
@@ -267,35 +295,6 @@ impl Coordinator {
             counters: CoordinatorCounters::default(),
             settings,
         }
-    }
-
-    /// How much of the circle is still being copied, from 0 to 1, and records and bytes so far.
-    pub fn transfer_progress(&self) -> (f64, u64, u64) {
-        let Topology { me, boot, placement, .. } = &self.topology;
-        let transfers = placement.iter().flat_map(|placement| &placement.transfers);
-        let share = transfers.map(|transfer| transfer.share(*me, *boot)).fold(0.0, f64::max);
-        (share, self.counters.filled_records, self.counters.filled_bytes)
-    }
-
-    /// Outcomes of operations since the start.
-    pub fn counters(&self) -> CoordinatorCounters {
-        CoordinatorCounters { versions_refused: self.clock.refused(), ..self.counters }
-    }
-
-    /// Outcomes of hints since the start, how many there are, and their bytes.
-    pub fn hints(&self) -> (HintCounters, usize, usize) {
-        let (count, bytes) = self.hints.size();
-        (self.hints.counters(), count, bytes)
-    }
-
-    /// When the oldest write was made that an absent replica still lacks; `None` if there is none.
-    pub fn oldest_hint(&self) -> Option<Instant> {
-        self.hints.oldest()
-    }
-
-    /// The keys of other nodes that are hot here, hottest first.
-    pub fn hot_keys(&self, now: Instant) -> Vec<HotKey> {
-        self.hot_keys.list(now)
     }
 
     /// Operations in progress.
@@ -396,6 +395,8 @@ impl Coordinator {
             return turn.effects.answer(asker, &Response::Busy);
         }
         let kind = Kind::of(&request.operation);
+        let is_stale = self.settings.stale_reads && consistency == Consistency::Configured;
+        let consistency = if is_stale { Consistency::Stale } else { consistency };
         let (origin, until) = (Origin::Client(asker), self.until(turn.now));
         let asked = Asked { origin, kind, consistency, point, until };
         let Some(mut operation) = self.operations.begin(asked) else {
@@ -419,7 +420,7 @@ impl Coordinator {
             operation.phase = Phase::Queued;
             return self.operations.give_back(operation, Progress::Waits);
         }
-        self.start(operation, turn, Self::route);
+        self.start(operation, turn, Self::begin);
         self.begin_queued(turn);
     }
 
@@ -461,6 +462,11 @@ impl Coordinator {
                 Ok(message) => self.node_message(from, message, turn),
                 Err(_) => self.counters.malformed += 1,
             }
+        } else if LeaseMessage::is_one(bytes) {
+            match &LeaseMessage::read(bytes) {
+                Ok(message) => self.lease_message(from, message, turn),
+                Err(_) => self.counters.malformed += 1,
+            }
         } else {
             match &Message::read(bytes) {
                 Ok(message) => self.data_message(from, bytes, message, turn),
@@ -480,7 +486,9 @@ impl Coordinator {
         for (databases, version) in flushed.iter() {
             turn.store.flush(databases, version);
         }
+        self.flushed = self.flushed.max(flushed.newest());
         self.hot_keys.forget_all();
+        self.leases.end_all();
         self.operations.keep_no_copies();
     }
 

@@ -39,6 +39,12 @@ impl<V, S: BuildHasher + Clone> KeyMap<V, S> {
         self.databases.get(&key.database)?.get(key.bytes)
     }
 
+    /// The value of `key`, to be changed.
+    #[inline]
+    pub(crate) fn get_mut(&mut self, key: Key<'_>) -> Option<&mut V> {
+        self.databases.get_mut(&key.database)?.get_mut(key.bytes)
+    }
+
     /// Gives `key` a value; returns the former one.
     pub(crate) fn insert(&mut self, key: Key<'_>, value: V) -> Option<V> {
         let hasher = &self.hasher;

@@ -9,7 +9,7 @@
 //! ```text
 //! body     length u32 | message | length u32 | message | ...
 //! message  tag u8 | fields in the order of their declaration | key behind its length | the rest
-//! record   version u64 | bits u8 | deadline u64? | flags u32? | marks u8? | value: the rest
+//! record   version u64 | bits u8 | deadline u64? | flags u32? | marks u8? | token u64? | value: the rest
 //! ```
 
 use super::record::{Content, Live, Record};
@@ -22,11 +22,13 @@ use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+mod lease;
 mod node;
 mod outcome;
 #[cfg(test)]
 mod tests;
 
+pub use lease::LeaseMessage;
 pub use node::NodeMessage;
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 
@@ -54,6 +56,8 @@ pub struct Forward<'b> {
     /// A version that the write must exceed: one under which the sender has started it, and which
     /// some replicas may hold.
     pub after: Version,
+    /// The write must have that very version instead, or not be made.
+    pub is_fixed: bool,
     /// The request as encoded by the codec.
     pub request: &'b [u8],
 }
@@ -156,13 +160,17 @@ mod tag {
 /// Bytes of a [`Message::Forward`] before its request.
 const FORWARD_HEAD_BYTES: usize = 1 + 8 + 8 + 1 + 4 + 8;
 
+/// Set beside the consistency of a [`Message::Forward`] whose version is fixed.
+const FIXED: u8 = 0x80;
+
 /// Bits of a record: which fields are present.
 mod bit {
     pub(super) const LIVE: u8 = 1;
     pub(super) const DEADLINE: u8 = 2;
     pub(super) const FLAGS: u8 = 4;
     pub(super) const MARKS: u8 = 8;
-    pub(super) const KNOWN: u8 = LIVE | DEADLINE | FLAGS | MARKS;
+    pub(super) const TOKEN: u8 = 16;
+    pub(super) const KNOWN: u8 = LIVE | DEADLINE | FLAGS | MARKS | TOKEN;
 }
 
 impl<'b> Message<'b> {
@@ -234,12 +242,13 @@ impl<'b> Message<'b> {
                 out.put_u64(ticket);
             }
             Message::Forward(forward) => {
-                let Forward { operation, stamp, consistency, point, after, request } = forward;
+                let Forward { operation, stamp, consistency, point, after, is_fixed, request } =
+                    forward;
                 let start = out.len();
                 out.put_u8(tag::FORWARD);
                 out.put_u64(operation.0);
                 out.put_u64(stamp);
-                out.put_u8(consistency as u8);
+                out.put_u8(consistency as u8 | if is_fixed { FIXED } else { 0 });
                 out.put_u32(point.0);
                 out.put_u64(after.0);
                 debug_assert!(out.len() - start == FORWARD_HEAD_BYTES, "`key_of` looks behind it");
@@ -340,7 +349,9 @@ impl<'b> Message<'b> {
             tag::MERGED => Message::Merged { ticket: reader.u64()? },
             tag::FORWARD => {
                 let (operation, stamp) = (OperationId(reader.u64()?), reader.u64()?);
-                let consistency = read_consistency(&mut reader)?;
+                let code = reader.u8()?;
+                let consistency =
+                    Consistency::from_code(code & !FIXED).ok_or(CodecError::Unknown)?;
                 let (point, after) = (Point(reader.u32()?), Version(reader.u64()?));
                 Message::Forward(Forward {
                     operation,
@@ -348,6 +359,7 @@ impl<'b> Message<'b> {
                     consistency,
                     point,
                     after,
+                    is_fixed: code & FIXED != 0,
                     request: reader.rest(),
                 })
             }
@@ -387,7 +399,8 @@ pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
         bit::LIVE
             | set(!live.deadline.is_never(), bit::DEADLINE)
             | set(live.flags != 0, bit::FLAGS)
-            | set(live.marks != 0, bit::MARKS),
+            | set(live.marks != 0, bit::MARKS)
+            | set(live.token.is_some(), bit::TOKEN),
     );
     if !live.deadline.is_never() {
         out.put_u64(live.deadline.as_millis());
@@ -397,6 +410,9 @@ pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
     }
     if live.marks != 0 {
         out.put_u8(live.marks);
+    }
+    if let Some(token) = live.token {
+        out.put_u64(token);
     }
     live.value.parts().for_each(|part| out.put(part));
 }
@@ -416,18 +432,10 @@ pub(crate) fn read_record<'b>(reader: &mut Reader<'b>) -> Result<Record<'b>, Cod
         deadline: Deadline::from_millis(deadline),
         flags: if has(bit::FLAGS) { reader.u32()? } else { 0 },
         marks: if has(bit::MARKS) { reader.u8()? } else { 0 },
+        token: has(bit::TOKEN).then(|| reader.u64()).transpose()?,
         value: Value::Whole(reader.rest()),
     };
     Ok(Record { version, content: Content::Live(live) })
-}
-
-fn read_consistency(reader: &mut Reader<'_>) -> Result<Consistency, CodecError> {
-    use Consistency::*;
-    let code = reader.u8()?;
-    [Configured, One, Quorum, All]
-        .into_iter()
-        .find(|known| *known as u8 == code)
-        .ok_or(CodecError::Unknown)
 }
 
 /// The messages of a frame's body, one by one. Ends at the first truncated one.

@@ -54,7 +54,7 @@ impl Replication {
     /// replica: the cluster then gives the guarantee of `docs/cluster.md` and refuses an operation
     /// rather than break it. Otherwise availability comes first: other nodes stand in for dead
     /// ones.
-    pub(crate) const fn is_strict(self) -> bool {
+    pub const fn is_strict(self) -> bool {
         self.replicas > 1 && self.write_quorum + self.read_quorum > self.replicas
     }
 
@@ -102,18 +102,18 @@ impl Replication {
     }
 
     /// Acknowledgements that a write with this consistency needs.
-    pub(crate) const fn writes_for(self, consistency: Consistency) -> u8 {
+    pub const fn writes_for(self, consistency: Consistency) -> u8 {
         self.needed(consistency, self.write_quorum)
     }
 
     /// Answers that a read with this consistency needs.
-    pub(crate) const fn reads_for(self, consistency: Consistency) -> u8 {
+    pub const fn reads_for(self, consistency: Consistency) -> u8 {
         self.needed(consistency, self.read_quorum)
     }
 
     const fn needed(self, consistency: Consistency, configured: u8) -> u8 {
         let needed = match consistency {
-            Consistency::Configured => configured,
+            Consistency::Configured | Consistency::Stale => configured,
             Consistency::One => 1,
             Consistency::Quorum => self.replicas / 2 + 1,
             Consistency::All => self.replicas,

@@ -50,6 +50,11 @@ pub trait PeerOutbox {
     fn takes_long_answer(&mut self, _to: Peer) -> bool {
         true
     }
+
+    /// The time at this very moment, in a turn that began at `now`.
+    fn present_time(&self, now: Instant) -> Instant {
+        now
+    }
 }
 
 /// No links at all.
@@ -109,6 +114,11 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
     #[inline]
     fn takes_long_answer(&mut self, to: Peer) -> bool {
         self.links.takes_long_answer(to)
+    }
+
+    #[inline]
+    fn present_time(&self, now: Instant) -> Instant {
+        self.links.present_time(now)
     }
 
     fn answer(&mut self, asker: ClientRef, response: &Response<'_>) {
@@ -176,9 +186,14 @@ impl Engine {
         self.cluster_part.as_ref().is_some_and(|part| part.coordinator.keeps_one_copy())
     }
 
-    /// Puts this engine into cluster mode. Its shard must be empty.
-    pub fn join_cluster(&mut self, coordinator: Coordinator, retention: &RetentionTimes) {
-        enable_tombstones(&mut self.shard, retention);
+    /// Puts this engine into cluster mode, with `tombstone_bytes` for deletions. Its shard must be empty.
+    pub fn join_cluster(
+        &mut self,
+        coordinator: Coordinator,
+        retention: &RetentionTimes,
+        tombstone_bytes: u64,
+    ) {
+        enable_tombstones(&mut self.shard, retention, tombstone_bytes);
         self.cluster_part = Some(Box::new(ClusterPart {
             coordinator,
             answers: Answers::default(),

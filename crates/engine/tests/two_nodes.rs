@@ -105,7 +105,17 @@ impl Pair {
         };
         let member = |number: u8| {
             let Identity { id, key, boot, gossip, link, .. } = identity(number);
-            RosterMember { id, key, boot, weight: 1, slot: 0, gossip, link }
+            RosterMember {
+                id,
+                key,
+                boot,
+                weight: 1,
+                slot: 0,
+                gossip,
+                link,
+                rank: 0,
+                zone: Default::default(),
+            }
         };
         let roster = Roster::initial(member(0), 1);
         let roster = roster.with([&RosterChange::Add(member(1))]).expect("another member");
@@ -118,7 +128,7 @@ impl Pair {
             let secret = engine.config().hash_secret.clone();
             let settings = CoordinatorSettings::new(replication, secret);
             let coordinator = Coordinator::new(identity(number).key, Boot(1), settings);
-            engine.join_cluster(coordinator, &RetentionTimes::default());
+            engine.join_cluster(coordinator, &RetentionTimes::default(), 0);
             let (other, mut wire) = (1 - number, Wire::default());
             engine.coordinate(NOW, &mut wire, |coordinator, turn| {
                 let (node, hash_seed) = (identity(other).key, other.into());

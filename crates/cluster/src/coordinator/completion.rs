@@ -4,7 +4,7 @@ use super::super::message::ForwardOutcome;
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::key_queue::QueueKey;
-use super::operation::{Ending, Operation, Origin, Step, Task};
+use super::operation::{Ending, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Congested, Phase};
 use super::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_types::codec;
@@ -39,7 +39,8 @@ impl Coordinator {
                     self.topology.peers.failed(with.node, turn.now);
                 }
                 // If it was started here before its link was found full, replicas may hold it.
-                let tried = task.version != Version::NONE;
+                let tried = task.version != Version::NONE
+                    || matches!(task.versioning, Versioning::Repeated(_));
                 return Step::End(if tried { Ending::Uncertain } else { Ending::Busy });
             }
             Phase::Writing(_) => return self.give_up_write(operation, turn),
@@ -71,6 +72,7 @@ impl Coordinator {
                 let needed = self.needed(task.asked.kind, task.asked.consistency);
                 Ending::Short { needed, reached: 0 }
             }
+            Ending::Short { .. } if self.read_stale(task, turn) => Ending::Performed,
             ending => ending,
         };
         if let (Phase::Writing(write), Ending::Short { .. } | Ending::Uncertain) = (phase, ending) {
@@ -97,6 +99,13 @@ impl Coordinator {
             Ending::Busy => {
                 self.counters.busy += 1;
                 self.refuse(task, &Response::Busy, ForwardOutcome::NotBegun, turn);
+            }
+            Ending::Outdated => {
+                let Origin::Node(peer, asked) = task.asked.origin else {
+                    unreachable!("only another node fixes a version");
+                };
+                task.set_answered();
+                self.reply_forward(peer, asked, ForwardOutcome::Outdated, task.version, b"", turn);
             }
             Ending::NotBegun => match task.asked.origin {
                 Origin::Client(_) => unreachable!("a client's request is not sent back"),

@@ -1,14 +1,21 @@
 //! Forwarding: another node's core performs the request.
+//!
+//! A write whose node goes silent may still take place when that wakes up, and so cannot simply be repeated: the
+//! first attempt could overwrite what was written after the second. So a short `set` gets its version here. Every
+//! coordinator uses that one or none, so all attempts make one and the same record. If the version is too old, as
+//! for a key that many write at once, the coordinator is asked again to choose one; but after a silent one nobody
+//! can tell whether the write took place before the newer record, and its outcome is unknown.
+//! Refused: the same for `delete`, whose answer tells what it found, and would be wrong the second time.
 
 use super::super::link::{Peer, PeerBuffer};
 use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
-use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Forwarded, Phase};
-use super::{ClientRef, Coordinator, Effects, Members, Turn};
+use super::{CHECK_EVERY, ClientRef, Coordinator, Effects, Members, Turn};
 use ringlane_types::codec;
-use ringlane_types::request::{Consistency, Response};
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 /// Where a request was sent.
@@ -39,6 +46,16 @@ impl Coordinator {
         if hot && self.answer_by_copy(asker, task, turn) {
             return Step::End(Ending::Answered);
         }
+        let mut members = members;
+        let spread;
+        if self.settings.replication.replicas() > 1 {
+            if task.asked.kind.may_change() {
+                self.prepare_write(task, turn.now);
+            } else {
+                spread = self.spreading.order(members, task.asked.point, turn.now);
+                members = &spread;
+            }
+        }
         match self.send_forward(task, members, None, turn) {
             Recipient::Sent(to) => {
                 self.counters.forwarded += 1;
@@ -47,6 +64,21 @@ impl Coordinator {
             }
             Recipient::Congested(to) => self.congest(operation, to),
             Recipient::Nobody => Step::End(Ending::Short { needed: 1, reached: 0 }),
+        }
+    }
+
+    /// A write of a key with several replicas is about to be forwarded. A short set gets its version.
+    fn prepare_write(&mut self, task: &mut Task, now: Instant) {
+        if !self.settings.replication.is_strict() {
+            self.spreading.note_write(task.asked.point, now);
+        }
+        // Only a member has versions that no other node has, and only a short write stays in order on its link.
+        let is_fixed = task.asked.kind == Kind::Overwrite
+            && task.versioning == Versioning::Open
+            && task.request.len() <= crate::flow::LONG_BYTES / 2
+            && self.topology.is_member;
+        if is_fixed {
+            task.versioning = Versioning::Fixed(self.clock.next(now));
         }
     }
 
@@ -83,11 +115,12 @@ impl Coordinator {
                     }
                 };
                 let message = Message::Forward(Forward {
-                    operation: task.id,
+                    operation: task.round_id(),
                     stamp: self.topology.stamp(),
                     consistency: task.asked.consistency,
                     point: task.asked.point,
-                    after: task.version,
+                    after: task.versioning.fixed().unwrap_or(task.version),
+                    is_fixed: task.versioning.fixed().is_some(),
                     request: &task.request,
                 });
                 message.write(out);
@@ -108,7 +141,7 @@ impl Coordinator {
             self.hot_keys.forget(task.key.get());
             return false;
         }
-        self.hot_keys.count(task.key.get(), now)
+        !self.may_be_leased(task) && self.hot_keys.count(task.key.get(), now)
     }
 
     /// Answers a plain read of a hot key from a copy, if there is one.
@@ -153,7 +186,7 @@ impl Coordinator {
     /// promises no more than a copy can keep.
     fn may_be_copied(&self, task: &Task) -> bool {
         task.asked.kind == Kind::PlainGet
-            && task.asked.consistency == Consistency::Configured
+            && task.asked.consistency.is_configured()
             && !self.settings.replication.is_strict()
     }
 
@@ -166,6 +199,17 @@ impl Coordinator {
         let Operation { task, phase: Phase::Forwarded(forwarded) } = operation else {
             unreachable!("the caller has seen its phase");
         };
+        if self.looks_further(forwarded, task, turn.now) {
+            task.begin_round();
+            return Step::Route;
+        }
+        if let Some(version) = task.versioning.fixed()
+            && self.gives_up_on(forwarded, task, turn.now)
+        {
+            task.versioning = Versioning::Repeated(version);
+            task.begin_round();
+            return Step::Route;
+        }
         for asked in [Some(forwarded.to), forwarded.hedge].into_iter().flatten() {
             if self.topology.peers.is_present(asked.node) {
                 continue;
@@ -179,6 +223,32 @@ impl Coordinator {
             }
         }
         if self.may_be_hedged(&operation.task) { self.hedge(operation, turn) } else { Step::Wait }
+    }
+
+    /// Whether a write with a fixed version is to be repeated elsewhere: its node is gone, or silent while
+    /// another one is not.
+    fn gives_up_on(&mut self, forwarded: &Forwarded, task: &Task, now: Instant) -> bool {
+        let Forwarded { to, sent_at, .. } = *forwarded;
+        if !self.topology.peers.is_present(to.node) {
+            self.topology.peers.failed(to.node, now);
+            return true;
+        }
+        if now.since(sent_at) >= CHECK_EVERY {
+            self.topology.peers.note_if_silent(to, sent_at, now);
+        }
+        let is_stalled = |node| self.topology.is_stalled(node, task.key.get(), now);
+        let is_ready = |&(node, boot): &_| {
+            self.topology.is_present(node, boot)
+                && self.topology.peers.may_be_asked(node, now)
+                && !is_stalled(node)
+        };
+        let hedges = is_stalled(to.node)
+            && self.topology.members(task.asked.point).iter().any(is_ready)
+            && self.may_hedge(now);
+        if hedges {
+            self.count_hedge();
+        }
+        hedges
     }
 
     /// The node that a request was forwarded to has answered.
@@ -196,7 +266,7 @@ impl Coordinator {
         self.with(id, turn, |this, operation, turn| {
             let Operation { task, phase } = operation;
             let Phase::Forwarded(forwarded) = phase else { return Step::Wait };
-            if !forwarded.is_asked(from.node) {
+            if id != task.round_id() || !forwarded.is_asked(from.node) {
                 return Step::Wait;
             }
             let Origin::Client(asker) = task.asked.origin else {
@@ -214,6 +284,9 @@ impl Coordinator {
                     return Step::End(Ending::Uncertain);
                 }
                 task.version = task.version.max(version);
+                if matches!(task.versioning, Versioning::Fixed(fixed) if fixed < version) {
+                    task.versioning = Versioning::ByCoordinator;
+                }
             }
             if outcome != ForwardOutcome::Answered {
                 return this.forward_refused(from, operation, outcome, turn);
@@ -265,8 +338,18 @@ impl Coordinator {
             ForwardOutcome::QuorumNotReached { needed, reached } => {
                 Step::End(Ending::Short { needed, reached })
             }
-            ForwardOutcome::Unknown if task.asked.kind.may_change() => Step::End(Ending::Uncertain),
-            ForwardOutcome::Unknown | ForwardOutcome::NotBegun => {
+            ForwardOutcome::Outdated if matches!(task.versioning, Versioning::Fixed(_)) => {
+                task.version = task.version.max(task.versioning.fixed().expect("just seen"));
+                self.counters.write_retries += 1;
+                task.versioning = Versioning::ByCoordinator;
+                task.begin_round();
+                Step::Route
+            }
+            ForwardOutcome::Unknown | ForwardOutcome::Outdated if task.asked.kind.may_change() => {
+                Step::End(Ending::Uncertain)
+            }
+            ForwardOutcome::Unknown | ForwardOutcome::Outdated | ForwardOutcome::NotBegun => {
+                task.begin_round();
                 operation.phase = Phase::Waiting;
                 Step::Wait
             }

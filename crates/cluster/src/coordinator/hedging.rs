@@ -10,8 +10,7 @@
 //! stay rare: they have a budget, or they would double the load of a cluster that is slow because it
 //! has too much to do.
 //!
-//! Refused: to hedge writes. The first node may wake up long after the second one has answered, and
-//! would then write an old value under a new version.
+//! A `set` is repeated elsewhere within the same budget; `forwarding` says why that is safe.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -194,13 +193,13 @@ impl Coordinator {
         is_late
     }
 
-    fn may_hedge(&mut self, now: Instant) -> bool {
+    pub(super) fn may_hedge(&mut self, now: Instant) -> bool {
         let counters = &self.counters;
         let requests = counters.coordinated + counters.forwarded + counters.served;
         self.hedging.budget.is_left(requests, now)
     }
 
-    fn count_hedge(&mut self) {
+    pub(super) fn count_hedge(&mut self) {
         self.hedging.budget.hedges += 1;
         self.counters.hedged += 1;
     }

@@ -32,6 +32,7 @@ impl Coordinator {
                     transfers.begin_sweep(&mut shared);
                 }
             }
+            GovernorNotice::Redundant => turn.store.clear(),
             GovernorNotice::Flushed(flushed) => self.flush(&flushed, turn),
             GovernorNotice::RestartedEmpty(boot) => self.restart_empty(boot, turn),
         }
@@ -50,6 +51,9 @@ impl Coordinator {
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
+        self.spreading.on_view(&view);
+        self.leases.end_all();
+        self.grants.on_view();
         topology.set_view(view);
         let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
         anti_entropy.stop(&mut shared);

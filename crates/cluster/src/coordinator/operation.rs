@@ -77,6 +77,29 @@ pub(super) struct Asked {
     pub until: Instant,
 }
 
+/// Who gives a forwarded blind write its version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Versioning {
+    /// The node that forwards it may.
+    Open,
+    /// That node has given this one, and no other may be used.
+    Fixed(Version),
+    /// The same on that node, which has given up on a coordinator: the write may have taken place.
+    Repeated(Version),
+    /// Its coordinator does, since a fixed one was too old.
+    ByCoordinator,
+}
+
+impl Versioning {
+    /// The only version that the write may have, if there is one.
+    pub(super) fn fixed(self) -> Option<Version> {
+        match self {
+            Self::Fixed(version) | Self::Repeated(version) => Some(version),
+            Self::Open | Self::ByCoordinator => None,
+        }
+    }
+}
+
 /// Memory that one operation leaves to the next.
 #[derive(Debug, Default)]
 struct Buffers {
@@ -97,6 +120,9 @@ pub(super) struct Task {
     pub answered: bool,
     /// The newest version issued for it. Replicas may hold a write under it.
     pub version: Version,
+    pub versioning: Versioning,
+    /// The node to whose load it counts.
+    pub counted: Option<NodeKey>,
     /// Its key has been fetched for all range transfers up to this epoch.
     pub fetched_epoch: u64,
     pub key: KeyBuf,
@@ -120,6 +146,8 @@ impl Task {
             asked,
             answered: false,
             version: Version::NONE,
+            versioning: Versioning::Open,
+            counted: None,
             fetched_epoch: 0,
             key,
             request,
@@ -223,6 +251,8 @@ pub(super) enum Ending {
     Busy,
     /// It was not begun: the asking node has to decide again where it belongs.
     NotBegun,
+    /// The version that the asking node has fixed is not the newest.
+    Outdated,
 }
 
 /// Whether an operation is still in progress.
@@ -261,6 +291,15 @@ impl Operation {
             Phase::Reading(read) => read.replicas.has_asked(node),
             Phase::Writing(write) => write.replicas.has_asked(node),
             Phase::Waiting | Phase::Queued => false,
+        }
+    }
+
+    /// The node that it has asked first to perform it or to read, if that has not answered yet.
+    pub(super) fn awaited(&self) -> Option<NodeKey> {
+        match &self.phase {
+            Phase::Forwarded(forwarded) => Some(forwarded.to.node),
+            Phase::Reading(read) => read.replicas.first_asked(),
+            _ => None,
         }
     }
 

@@ -153,6 +153,8 @@ pub(super) enum Ack {
     Superseded,
     /// It holds a write that this one was not computed from.
     Conflict,
+    /// It is away and was not sent a guarded write. It gets a hint unless that is undone.
+    Unreached,
 }
 
 /// The request has been performed here, and the replicas are sent the result.
@@ -180,7 +182,7 @@ pub(super) enum Verdict {
     Done,
     /// A blind write met a newer one: it is repeated under a newer version.
     Retry,
-    /// A guarded write was refused by all others: it is undone, if nobody has seen it.
+    /// A guarded write was refused by all others that were sent it: it is undone, if nobody has seen it.
     Undo,
     /// Too few will acknowledge it.
     Short,
@@ -213,7 +215,8 @@ impl Write {
             return Verdict::Retry;
         }
         let conflicts = superseded + self.count(Ack::Conflict);
-        let alone = conflicts + 1 == self.replicas.len() && applied == 1;
+        let alone =
+            conflicts + self.count(Ack::Unreached) + 1 == self.replicas.len() && applied == 1;
         if conflicts > 0 && alone && !self.sent_again {
             Verdict::Undo
         } else if open > 0 {

@@ -86,6 +86,10 @@ impl Coordinator {
         let writes = matches!(operation.phase, Phase::Writing(_));
         let goes_on = progress == Progress::Waits && operation.task.answered;
         assert!(writes || !goes_on, "only a write outlives its answer");
+        if self.settings.replication.replicas() > 1 {
+            let awaited = operation.awaited().filter(|_| progress == Progress::Waits);
+            self.spreading.recount(&mut operation.task.counted, awaited);
+        }
         self.operations.give_back(operation, progress);
         progress
     }
@@ -100,7 +104,7 @@ impl Coordinator {
             self.start(operation, turn, |this, operation, turn| {
                 let asked = operation.task.asked;
                 if asked.until > turn.now {
-                    return this.route(operation, turn);
+                    return this.begin(operation, turn);
                 }
                 let needed = this.needed(asked.kind, asked.consistency);
                 Step::End(Ending::Short { needed, reached: 0 })
@@ -169,6 +173,10 @@ impl Coordinator {
             Phase::Congested(Congested { with, stamp: its_stamp }) => {
                 let may_wait = self.topology.peers.may_be_asked(with.node, turn.now);
                 if may_wait && *its_stamp == stamp { Step::Wait } else { Step::Route }
+            }
+            Phase::Reading(read) if self.is_impatient(task, turn.now) => {
+                let (needed, reached) = (read.needed(), read.replicas.answered() as u8);
+                Step::End(Ending::Short { needed, reached })
             }
             Phase::Fetching(fetch) if fetch.stamp == stamp => {
                 self.check_replicas(task, &mut fetch.holders, false, turn);

@@ -8,6 +8,7 @@ use super::range_transfer::PULL_BYTES;
 use super::shared::Shared;
 use super::{Effects, Turn};
 use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
 
 /// Records examined for one answer, wanted or not.
 const SCAN_RECORDS_MAX: usize = 4096;
@@ -89,8 +90,23 @@ impl RangeSource {
                 }
             });
         }
-        NodeMessage::Pulled { epoch, cursor, next: position.after(at), merges: &merges }.write(out);
+        let expected_bytes = if cursor == 0 { estimate(turn.store, now, wants) } else { 0 };
+        let next = position.after(at);
+        NodeMessage::Pulled { epoch, cursor, next, expected_bytes, merges: &merges }.write(out);
         shared.counters.handed_records += wanted;
         shared.counters.handed_bytes += merges.len() as u64;
     }
+}
+
+/// About how many bytes the records take on a link that another node `wants`, by a sample.
+fn estimate(store: &mut impl ReplicaStore, now: Instant, wants: impl Fn(Key<'_>) -> bool) -> u64 {
+    const AROUND_BYTES: usize = 24;
+    let (mut seen, mut bytes) = (0, 0);
+    store.scan(0, SAMPLE, now, &mut |Scanned { key, record, .. }: Scanned<'_>| {
+        seen += 1;
+        if wants(key) {
+            bytes += (AROUND_BYTES + key.len() + record.value_bytes()) as u64;
+        }
+    });
+    bytes.saturating_mul(store.record_count()) / seen.max(1)
 }

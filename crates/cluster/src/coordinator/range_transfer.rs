@@ -67,6 +67,8 @@ struct Pull {
     /// When to request the next part, or this one again.
     due: Instant,
     under_way: bool,
+    /// About how many bytes are still to come.
+    bytes_left: u64,
 }
 
 impl Pull {
@@ -87,6 +89,8 @@ pub(super) struct Part<'b> {
     pub cursor: u64,
     /// Where the next part begins; `None` after the last.
     pub next: Option<u64>,
+    /// In the first part: about how many bytes all parts of this core have.
+    pub expected_bytes: u64,
     pub merges: &'b [u8],
 }
 
@@ -122,6 +126,12 @@ impl RangeTransfers {
             sweep: None,
             view_since: Instant::default(),
         }
+    }
+
+    /// From how many nodes ranges are being copied, and about how many bytes are left.
+    pub(super) fn left(&self) -> (usize, u64) {
+        let bytes = self.pulls.iter().map(|pull| pull.bytes_left);
+        (self.pulls.len(), bytes.fold(0, u64::saturating_add))
     }
 
     /// Whether the key with this hash has been fetched from enough of its former holders.
@@ -275,8 +285,17 @@ impl RangeTransfers {
             if *source == Source::Missing && !known && node != me {
                 let boot = member.boot;
                 assert!(epoch > self.settled, "what is settled is not copied again");
-                let (core, cursor, due, under_way) = (0, 0, now, false);
-                self.pulls.push(Pull { epoch, node, boot, core, cursor, due, under_way });
+                let (core, cursor, due, under_way, bytes_left) = (0, 0, now, false, 0);
+                self.pulls.push(Pull {
+                    epoch,
+                    node,
+                    boot,
+                    core,
+                    cursor,
+                    due,
+                    under_way,
+                    bytes_left,
+                });
             }
         }
     }
@@ -344,7 +363,7 @@ impl RangeTransfers {
     pub(super) fn on_part<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
-        Part { epoch, cursor, next, merges }: Part<'_>,
+        Part { epoch, cursor, next, expected_bytes, merges }: Part<'_>,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -369,12 +388,16 @@ impl RangeTransfers {
         assert!(pull.under_way && pull.node == from.node);
         pull.under_way = false;
         pull.due = due;
+        let cores = shared.topology.facts(from.node).map_or(0, |facts| facts.core_count);
+        if cursor == 0 {
+            pull.bytes_left = expected_bytes.saturating_mul(cores.saturating_sub(pull.core).into());
+        }
+        pull.bytes_left = pull.bytes_left.saturating_sub(merges.len() as u64);
         match next {
             Some(next) => pull.cursor = next,
             None => {
                 pull.cursor = 0;
                 pull.core += 1;
-                let cores = shared.topology.facts(from.node).map_or(0, |facts| facts.core_count);
                 if pull.core >= cores {
                     let (node, boot) = (pull.node, pull.boot);
                     self.on_copied(node, boot, epoch, shared, turn);

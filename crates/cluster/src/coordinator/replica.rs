@@ -32,7 +32,9 @@ impl Coordinator {
                 }
             }
             Message::Fetch { operation, epoch, key } => {
-                if self.view().is_none_or(|view| view.epoch() < epoch) {
+                if self.view().is_none_or(|view| view.epoch() < epoch)
+                    || self.grants.delay_transfer(Some(key), turn.now)
+                {
                     let outcome = ReadOutcome::NotReady;
                     if let Some(out) = turn.effects.buffer_for(from) {
                         Message::ReadReply { operation, outcome }.write(out);
@@ -73,14 +75,18 @@ impl Coordinator {
         message: &NodeMessage<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
+        let is_leased = self.grants.delay_transfer(None, turn.now);
         let Duties { transfers, range_source, anti_entropy, mut shared } = self.duties();
         let shared = &mut shared;
         match *message {
+            // It asks again.
+            NodeMessage::Pull { .. } if is_leased => {}
             NodeMessage::Pull { epoch, cursor, bytes_max } => {
                 range_source.on_pull(from, Wanted { epoch, cursor, bytes_max }, shared, turn);
             }
-            NodeMessage::Pulled { epoch, cursor, next, merges } => {
-                transfers.on_part(from, Part { epoch, cursor, next, merges }, shared, turn);
+            NodeMessage::Pulled { epoch, cursor, next, expected_bytes, merges } => {
+                let part = Part { epoch, cursor, next, expected_bytes, merges };
+                transfers.on_part(from, part, shared, turn);
             }
             NodeMessage::Compare { .. }
             | NodeMessage::Listing { .. }

@@ -107,6 +107,12 @@ impl<A: Copy> Replicas<A> {
         self.count(|state| matches!(state, State::Asked(_)))
     }
 
+    /// The first of them.
+    pub(super) fn first_asked(&self) -> Option<NodeKey> {
+        let asked = self.list.iter().find(|replica| matches!(replica.state, State::Asked(_)));
+        asked.map(|replica| replica.node)
+    }
+
     /// Whether `node` has been asked and not answered.
     pub(super) fn has_asked(&self, node: NodeKey) -> bool {
         let asked = |replica: &Replica<A>| matches!(replica.state, State::Asked(_));

@@ -6,6 +6,19 @@ use super::phase::Phase;
 use super::{Coordinator, Effects, Members, Turn};
 
 impl Coordinator {
+    /// Starts a client's request whose turn has come.
+    #[inline]
+    pub(super) fn begin<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        if self.may_be_leased(&operation.task) && self.answer_by_lease(&mut operation.task, turn) {
+            return Step::End(Ending::Answered);
+        }
+        self.route(operation, turn)
+    }
+
     /// Starts an operation, or restarts it under the view in effect.
     pub(super) fn route<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -64,7 +77,11 @@ impl Coordinator {
         let (kind, consistency) = (task.asked.kind, task.asked.consistency);
         let reads = replication.reads_for(consistency);
         if !kind.may_change() {
-            return self.begin_read(operation, members, reads, turn);
+            if reads == 1 {
+                return self.begin_read(operation, members, reads, turn);
+            }
+            let members = self.spreading.order(members, task.asked.point, turn.now);
+            return self.begin_read(operation, &members, reads, turn);
         }
         let from_client = matches!(task.asked.origin, Origin::Client(_));
         if self.is_guarded(kind) && from_client && self.topology.is_first_elsewhere(members) {

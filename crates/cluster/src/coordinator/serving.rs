@@ -4,7 +4,7 @@ use super::super::link::Peer;
 use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
-use super::operation::{Asked, Kind, Origin};
+use super::operation::{Asked, Kind, Origin, Versioning};
 use super::{Coordinator, Effects, Turn};
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Operation as Command, Request, Store};
@@ -59,6 +59,9 @@ impl Coordinator {
         let Some(mut operation) = self.operations.begin(asked) else {
             return self.reply_not_begun(from, forward.operation, turn);
         };
+        if forward.is_fixed {
+            operation.task.versioning = Versioning::Fixed(forward.after);
+        }
         operation.task.key.set(request.full_key());
         operation.task.request.extend_from_slice(forward.request);
         self.start(operation, turn, |this, operation, turn| match waits {

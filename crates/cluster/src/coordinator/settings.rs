@@ -9,6 +9,7 @@ use super::super::hints::HintSettings;
 use super::super::hot_keys::HotKeySettings;
 use super::super::quorum::Replication;
 use super::super::record::RetentionTimes;
+use super::leases::LeaseSettings;
 use ringlane_ring::RingHash;
 use ringlane_types::hash::HashSecret;
 
@@ -29,8 +30,12 @@ pub struct CoordinatorSettings {
     pub long_bytes: usize,
     /// Bounds of the hints.
     pub hints: HintSettings,
-    /// When a key of other nodes is hot. Nothing is copied if quorums promise more.
+    /// When a key is hot. Where quorums promise more than a copy can keep, it is leased instead.
     pub hot_keys: HotKeySettings,
+    /// Leases of hot keys.
+    pub leases: LeaseSettings,
+    /// Whether all reads that name no consistency accept a stale value.
+    pub stale_reads: bool,
     /// When a peer is no longer asked.
     pub breaker: BreakerSettings,
     /// A node that has been dead for this long will not return with its data.
@@ -58,6 +63,8 @@ impl CoordinatorSettings {
             long_bytes: LONG_BYTES,
             hints: HintSettings::default(),
             hot_keys: HotKeySettings::default(),
+            leases: LeaseSettings::default(),
+            stale_reads: false,
             breaker: BreakerSettings::default(),
             forget_after: Duration::from_secs(600),
             fill_bytes_per_second: 64 << 20,
@@ -74,8 +81,16 @@ impl CoordinatorSettings {
 pub struct CoordinatorCounters {
     /// Requests forwarded to another node.
     pub forwarded: u64,
-    /// Reads for which another node was asked, too, because an answer was late.
+    /// Requests for which another node was asked, too, because an answer was late.
     pub hedged: u64,
+    /// Leases of hot keys that this core has got, renewals included.
+    pub leases: u64,
+    /// Reads answered from them.
+    pub leased_reads: u64,
+    /// Times that a write had holders drop their leases.
+    pub leases_revoked: u64,
+    /// Reads answered without a quorum.
+    pub stale_reads: u64,
     /// Requests of other nodes coordinated here.
     pub served: u64,
     /// Requests coordinated for this node's own clients.

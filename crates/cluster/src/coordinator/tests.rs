@@ -104,7 +104,17 @@ impl Bench {
         };
         let member = |number: u8| {
             let Identity { id, key, boot, gossip, link, .. } = identity(number);
-            RosterMember { id, key, boot, weight: 1, slot: 0, gossip, link }
+            RosterMember {
+                id,
+                key,
+                boot,
+                weight: 1,
+                slot: 0,
+                gossip,
+                link,
+                rank: 0,
+                zone: Default::default(),
+            }
         };
         let mut roster = Roster::initial(member(1), 1);
         for number in 2..=count {
@@ -192,6 +202,7 @@ impl Bench {
             point: RingHash::Md5.point_of(b"k"),
             after: self.after,
             request: &bytes,
+            is_fixed: false,
         }))
     }
 
@@ -203,6 +214,13 @@ impl Bench {
             }
             other => panic!("{other:?}"),
         }
+    }
+
+    /// What follows from a reply of whichever node a read has chosen.
+    fn hear_from_the_asked(&mut self, message: &Message<'_>) -> Said {
+        let mut said = self.others.clone().into_iter().map(|node| self.hear_from(node, message));
+        said.find(|said| !said.messages.is_empty() || !said.answers.is_empty())
+            .expect("one was asked")
     }
 
     /// A key whose first replica this node is.

@@ -28,6 +28,8 @@ pub(super) struct Topology {
     pub boot: Boot,
     pub replication: Replication,
     pub placement: Option<Placement>,
+    /// Whether this boot is on the roster in effect.
+    pub is_member: bool,
     /// The latest views; the last one is in effect.
     history: VecDeque<Arc<View>>,
     pub peers: Peers,
@@ -59,6 +61,7 @@ impl Topology {
             boot,
             replication,
             placement: None,
+            is_member: false,
             history: VecDeque::new(),
             peers,
             reach: HashMap::with_hasher(hasher),
@@ -68,7 +71,7 @@ impl Topology {
     /// The same links and peers, seen by the next `boot` of this node, which has no view.
     pub(super) fn restarted(self, boot: Boot) -> Self {
         assert!(boot > self.boot, "boots only grow");
-        Self { boot, placement: None, history: VecDeque::new(), ..self }
+        Self { boot, placement: None, is_member: false, history: VecDeque::new(), ..self }
     }
 
     /// The view in effect.
@@ -87,6 +90,7 @@ impl Topology {
         if let Some(former) = self.history.back() {
             assert!(view.epoch() > former.epoch(), "views come in order");
         }
+        self.is_member = view.roster().has(self.me, self.boot);
         self.history.push_back(view.clone());
         if self.history.len() > HISTORY_MAX {
             self.history.pop_front();

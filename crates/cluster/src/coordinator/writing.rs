@@ -19,7 +19,7 @@ use super::super::record::Record;
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::congested::Sent;
-use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Ack, Phase, Verdict, Write};
 use super::replicas::{Replica, Replicas, State};
 use super::{Coordinator, Effects, Members, Turn};
@@ -74,12 +74,14 @@ impl Coordinator {
             self.execute(task, Version::NONE, turn);
             return Step::End(Ending::Performed);
         }
-        let (version, base) = match guarded {
-            true => (task.version, Some(self.keep_prior(task, turn))),
-            false => (self.clock.next(turn.now), None),
+        let base = guarded.then(|| self.keep_prior(task, turn));
+        let version = match if guarded { Ok(task.version) } else { self.blind_version(task, turn) }
+        {
+            Ok(version) => version,
+            Err(ending) => return Step::End(ending),
         };
         debug_assert!(
-            version > turn.held_version(task.key.get()),
+            version >= turn.held_version(task.key.get()),
             "a write is newer than all before"
         );
         self.execute(task, version, turn);
@@ -91,6 +93,7 @@ impl Coordinator {
         }
         assert!(version >= task.version, "a repeated write has a newer version");
         task.version = version;
+        self.revoke_leases(task.id, task.key.get(), turn);
         task.begin_round();
         assert!(version != Version::NONE && base.is_some() == guarded);
         let here = State::Answered(Ack::Applied);
@@ -105,6 +108,39 @@ impl Coordinator {
         });
         assert!(operation.reached() == 1, "it is applied here, and nowhere else yet");
         self.write(operation, turn)
+    }
+
+    /// The version of a blind write, or how it ends without one.
+    #[inline]
+    fn blind_version<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<Version, Ending> {
+        match (task.versioning, task.asked.origin) {
+            (Versioning::Fixed(version) | Versioning::Repeated(version), _)
+                if self.is_newest(version, task, turn) =>
+            {
+                Ok(version)
+            }
+            (Versioning::Repeated(_), _) => Err(Ending::Uncertain),
+            (Versioning::Fixed(_), Origin::Node(..)) => Err(Ending::Outdated),
+            _ => Ok(self.clock.next(turn.now)),
+        }
+    }
+
+    /// Whether a blind write can be made under a fixed version, and this operation has not tried it. If the record
+    /// has that version, it is this very write, made by another coordinator.
+    fn is_newest<S: ReplicaStore, O: Effects>(
+        &self,
+        version: Version,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let key = task.key.get();
+        version > task.version.max(self.flushed)
+            && version >= turn.held_version(key)
+            && self.promise_against(key, version).is_none()
     }
 
     /// Keeps the record that a guarded write is about to replace; returns its version.
@@ -164,6 +200,7 @@ impl Coordinator {
                     match self.send_write(task, write, (node, boot), record, *now, *effects) {
                         Sent::Yes => State::Asked(*now),
                         Sent::Later => State::Congested,
+                        Sent::No if write.base.is_some() => State::Answered(Ack::Unreached),
                         Sent::No => {
                             unreached.push(node);
                             State::Failed
@@ -224,7 +261,7 @@ impl Coordinator {
     }
 
     /// Answers when enough replicas hold the write; retries, or gives up, when that is impossible.
-    fn evaluate_acks<S: ReplicaStore, O: Effects>(
+    pub(super) fn evaluate_acks<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -234,6 +271,9 @@ impl Coordinator {
         };
         assert!(write.needed >= 1 && write.version == task.version);
         if !task.answered && write.applied() >= write.needed as usize {
+            if self.grants.delay_write(task.key.get(), turn.now) {
+                return Step::Wait;
+            }
             // The promise to clients: an acknowledged write is on a write quorum, this node included.
             assert!(write.replicas.answer_of(self.topology.me) == Some(Ack::Applied));
             let promised = self.settings.replication.writes_for(task.asked.consistency);
@@ -273,7 +313,7 @@ impl Coordinator {
         }
     }
 
-    /// Replicas that refused a guarded write still hold something older; they are sent it without
+    /// Replicas that refused or missed a guarded write still hold something older; they are sent it without
     /// the condition.
     fn hint_refusers<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -282,7 +322,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         for replica in write.replicas.iter() {
-            if replica.state == State::Answered(Ack::Conflict) {
+            if matches!(replica.state, State::Answered(Ack::Conflict | Ack::Unreached)) {
                 self.keep_hint(replica.node, key, turn);
             }
         }
@@ -383,6 +423,7 @@ impl Coordinator {
         let members = self.topology.members(task.asked.point);
         let here = self.topology.is_among(&members);
         if !here || self.must_fetch(task, turn) {
+            self.hint_refusers(task.key.get(), write, turn);
             // The new replicas must now decide whether it holds; only a blind write can be
             // restarted.
             return match (task.answered, write.base) {
@@ -417,7 +458,10 @@ impl Coordinator {
             }
         }
         let (needed, reached) = (write.needed, write.applied() as u8);
-        assert!(task.answered || reached < needed, "what has its quorum is acknowledged at once");
+        if !task.answered && reached >= needed {
+            // It was made at the last moment, and somebody may still answer from a lease.
+            return Step::End(Ending::Uncertain);
+        }
         Step::End(Ending::Short { needed, reached })
     }
 }

@@ -102,6 +102,7 @@ fn message(class: Class, bytes: usize, number: u8) -> Vec<u8> {
             point: Point(0),
             after: Version::NONE,
             request: b"",
+            is_fixed: false,
         })
         .write(&mut out),
         Class::Answer => {

@@ -23,6 +23,8 @@ pub enum NodeMessage<'b> {
         settled: u64,
         /// Everything up to this is flushed.
         flushed: Flushed,
+        /// The positions of keys that its clients read so often that they should ask further nodes; u32 each.
+        hot: &'b [u8],
     },
     /// Send what I gained from you with the roster of this epoch.
     Pull {
@@ -41,6 +43,8 @@ pub enum NodeMessage<'b> {
         cursor: u64,
         /// Where to continue; `None` at the end.
         next: Option<u64>,
+        /// About how many bytes this core has for the receiver in all; said in the first part only.
+        expected_bytes: u64,
         /// `Message::Merge`s without tickets.
         merges: &'b [u8],
     },
@@ -85,6 +89,11 @@ pub enum NodeMessage<'b> {
         /// The databases and versions.
         flushed: Flushed,
     },
+    /// The keys that the sender's clients ask for most.
+    HotKeys {
+        /// A key with its database, and its requests per minute, u32, for each.
+        rates: &'b [u8],
+    },
     /// A message for all of the receiver's clients that have subscribed to its channel. Any core may
     /// send it.
     Publish {
@@ -118,11 +127,12 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS);
                 message.write(out);
             }
-            NodeMessage::Status { stamp, epoch, settled, flushed } => {
+            NodeMessage::Status { stamp, epoch, settled, flushed, hot } => {
                 out.put_u8(NODE_TAGS + 1);
                 let numbers = [*stamp, *epoch, *settled];
                 numbers.into_iter().for_each(|number| out.put_u64(number));
                 flushed.write(out);
+                out.put(hot);
             }
             NodeMessage::Pull { epoch, cursor, bytes_max } => {
                 out.put_u8(NODE_TAGS + 2);
@@ -130,12 +140,13 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(*cursor);
                 out.put_u32(*bytes_max);
             }
-            NodeMessage::Pulled { epoch, cursor, next, merges } => {
+            NodeMessage::Pulled { epoch, cursor, next, expected_bytes, merges } => {
                 out.put_u8(NODE_TAGS + 3);
                 out.put_u64(*epoch);
                 out.put_u64(*cursor);
                 out.put_u8(next.is_some() as u8);
                 out.put_u64(next.unwrap_or(0));
+                out.put_u64(*expected_bytes);
                 out.put(merges);
             }
             NodeMessage::Compare { round, stamp, cutoff, horizon, segments } => {
@@ -164,6 +175,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 8);
                 flushed.write(out);
             }
+            NodeMessage::HotKeys { rates } => {
+                out.put_u8(NODE_TAGS + 10);
+                out.put(rates);
+            }
             NodeMessage::Publish { is_shard, channel, message } => {
                 out.put_u8(NODE_TAGS + 9);
                 out.put_u8(*is_shard as u8);
@@ -181,7 +196,7 @@ impl<'b> NodeMessage<'b> {
             1 => {
                 let (stamp, epoch, settled) = (reader.u64()?, reader.u64()?, reader.u64()?);
                 let flushed = Flushed::read(&mut reader)?;
-                NodeMessage::Status { stamp, epoch, settled, flushed }
+                NodeMessage::Status { stamp, epoch, settled, flushed, hot: reader.rest() }
             }
             2 => {
                 let (epoch, cursor, bytes_max) = (reader.u64()?, reader.u64()?, reader.u32()?);
@@ -192,7 +207,8 @@ impl<'b> NodeMessage<'b> {
                 let more = reader.u8()?;
                 let next = reader.u64()?;
                 let next = (more == 1).then_some(next);
-                NodeMessage::Pulled { epoch, cursor, next, merges: reader.rest() }
+                let expected_bytes = reader.u64()?;
+                NodeMessage::Pulled { epoch, cursor, next, expected_bytes, merges: reader.rest() }
             }
             4 => {
                 let (round, stamp) = (reader.u64()?, reader.u64()?);
@@ -211,6 +227,7 @@ impl<'b> NodeMessage<'b> {
                 let (is_shard, channel) = (reader.u8()? == 1, reader.long()?);
                 NodeMessage::Publish { is_shard, channel, message: reader.rest() }
             }
+            10 => NodeMessage::HotKeys { rates: reader.rest() },
             _ => return Err(CodecError::Unknown),
         };
         reader.end()?;

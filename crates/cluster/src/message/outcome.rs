@@ -62,6 +62,8 @@ pub enum ForwardOutcome {
     /// Ask again: another view, or too much to do. A blind write may have been tried under the
     /// version of the reply.
     NotBegun,
+    /// The version that was fixed for a write is not the newest. It may have been tried.
+    Outdated,
 }
 
 impl WriteOutcome {
@@ -144,6 +146,7 @@ impl ForwardOutcome {
             ForwardOutcome::QuorumNotReached { needed, reached } => (1, needed, reached),
             ForwardOutcome::Unknown => (2, 0, 0),
             ForwardOutcome::NotBegun => (3, 0, 0),
+            ForwardOutcome::Outdated => (4, 0, 0),
         };
         out.put(&[code, needed, reached]);
     }
@@ -156,6 +159,7 @@ impl ForwardOutcome {
             1 => ForwardOutcome::QuorumNotReached { needed, reached },
             2 => ForwardOutcome::Unknown,
             3 => ForwardOutcome::NotBegun,
+            4 => ForwardOutcome::Outdated,
             _ => return Err(CodecError::Unknown),
         })
     }

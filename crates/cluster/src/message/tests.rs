@@ -14,6 +14,7 @@ fn all() -> Vec<Message<'static>> {
         flags: 6,
         marks: 7,
         value: Value::Whole(b"value"),
+        token: None,
     };
     let full = Record { version: Version(9), content: Content::Live(live) };
     let plain = Record::live(Version(9), b"", Deadline::NEVER);
@@ -34,6 +35,7 @@ fn all() -> Vec<Message<'static>> {
             point: Point(10),
             after: Version(6),
             request: b"ask",
+            is_fixed: false,
         }),
     ];
     for outcome in [
@@ -81,10 +83,11 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
             epoch: 2,
             settled: 3,
             flushed: Flushed::of(Databases::ALL, Version(4)),
+            hot: &[],
         },
         NodeMessage::Pull { epoch: 1, cursor: 2, bytes_max: 3 },
-        NodeMessage::Pulled { epoch: 1, cursor: 2, next: Some(3), merges: b"m" },
-        NodeMessage::Pulled { epoch: 1, cursor: 2, next: None, merges: b"" },
+        NodeMessage::Pulled { epoch: 1, cursor: 2, next: Some(3), merges: b"m", expected_bytes: 0 },
+        NodeMessage::Pulled { epoch: 1, cursor: 2, next: None, merges: b"", expected_bytes: 0 },
         NodeMessage::Compare {
             round: 1,
             stamp: 2,
@@ -96,6 +99,7 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         NodeMessage::Want { round: 1, keys: b"k" },
         NodeMessage::Compared { round: 1 },
         NodeMessage::Flush { flushed: Flushed::NOTHING },
+        NodeMessage::HotKeys { rates: b"some" },
         NodeMessage::Publish { is_shard: true, channel: b"news", message: b"hello" },
     ]
 }
@@ -156,6 +160,7 @@ fn the_key_to_fetch_from_memory_is_that_of_the_message() {
             point: Point(10),
             after: Version(6),
             request: &bytes,
+            is_fixed: false,
         })
         .write(&mut message);
         message

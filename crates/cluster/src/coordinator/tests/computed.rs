@@ -81,7 +81,7 @@ fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
         panic!("{:?}", asked.first())
     };
     let same = |operation| Message::ReadReply { operation, outcome: ReadOutcome::Same };
-    let said = bench.hear(&same(operation));
+    let said = bench.hear_from_the_asked(&same(operation));
     assert!(said.messages.is_empty() && said.answers() == ["24"]);
 
     let version = bench.coordinator.next_version(NOW);
@@ -90,6 +90,7 @@ fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
         flags: 0,
         marks: Marks::STALE_BIT,
         value: Value::Whole(b"old"),
+        token: None,
     };
     bench.store.merge(
         key.as_bytes().into(),
@@ -100,13 +101,28 @@ fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
     let Message::Read { operation, promise: Version::NONE, .. } = asked.first() else {
         panic!("{:?}", asked.first())
     };
-    let asked = bench.hear(&same(operation));
+    let asked = bench.hear_from_the_asked(&same(operation));
     let Message::Read { operation, promise, .. } = asked.first() else { panic!("not computed") };
     assert!(promise > version && asked.answers.is_empty(), "it writes that the lease is taken");
-    let written = bench.hear(&same(operation));
+    let written = bench.hear_from_the_asked(&same(operation));
     let Message::Write { record, .. } = written.first() else { panic!("no write") };
     let Content::Live(live) = record.content else { panic!("it is still there") };
     assert_eq!(live.marks, Marks::STALE_BIT | Marks::WON_BIT);
+}
+
+#[test]
+fn a_step_that_the_only_other_living_replica_refuses_is_taken_back() {
+    let (mut bench, key) = counter();
+    let dead = bench.others[1];
+    bench.with(|coordinator, turn| coordinator.liveness(dead, Boot(1), false, turn));
+    let asked = bench.ask(1, 1, &key, Command::Arithmetic(Arithmetic::by(1, false)));
+    let Message::Read { operation, promise, .. } = asked.first() else { panic!("no read") };
+    let written = bench.hear(&Message::ReadReply { operation, outcome: ReadOutcome::Same });
+    let Message::Write { operation, .. } = written.first() else { panic!("no write") };
+    let said =
+        bench.hear(&Message::WriteReply { operation, outcome: WriteOutcome::Conflict(promise) });
+    assert!(said.answers.is_empty(), "it is computed again");
+    assert_eq!(bench.coordinator.hints().1, 0, "nobody is to get it");
 }
 
 #[test]

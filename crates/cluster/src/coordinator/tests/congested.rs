@@ -199,6 +199,7 @@ fn a_long_answer_waits_for_room_and_a_short_one_does_not() {
             point: RingHash::Md5.point_of(key),
             after: Version::NONE,
             request: &bytes,
+            is_fixed: false,
         }))
     };
     bench.full = true;

@@ -69,19 +69,29 @@ fn a_late_read_is_sent_to_another_replica_and_the_first_answer_counts() {
 fn a_silent_node_is_asked_last_until_it_is_heard_of() {
     let (mut bench, key) = elsewhere();
     let [silent, other] = replicas(&bench, &key);
-    let answers_first = |bench: &mut Bench, node| {
-        let operation = asked(&bench.ask(1, 0, &key, get()))[0];
-        let from_it = reply(bench, node, operation, ForwardOutcome::Answered);
-        reply(bench, silent, operation, ForwardOutcome::Answered);
-        !from_it.answers.is_empty()
+    // The silent one is not heard of by this: only whole frames count.
+    let is_asked = |bench: &mut Bench| {
+        (0..20).any(|_| {
+            let operation = asked(&bench.ask(1, 0, &key, get()))[0];
+            let is_silent =
+                reply(bench, other, operation, ForwardOutcome::Answered).answers.is_empty();
+            if is_silent {
+                reply(bench, silent, operation, ForwardOutcome::Answered);
+            }
+            is_silent
+        })
     };
-    assert!(!answers_first(&mut bench, other));
-    bench.ask(2, 0, &key, get());
-    wait(&mut bench);
-    assert!(answers_first(&mut bench, other));
+    assert!(is_asked(&mut bench));
+    while !asked(&wait(&mut bench)).into_iter().any(|hedged| {
+        !reply(&mut bench, other, hedged, ForwardOutcome::Answered).answers.is_empty()
+    }) {
+        let operation = asked(&bench.ask(2, 0, &key, get()))[0];
+        reply(&mut bench, other, operation, ForwardOutcome::Answered);
+    }
+    assert!(!is_asked(&mut bench));
     let peer = Peer { node: silent, core: 0 };
     bench.with(|coordinator, turn| coordinator.heard(peer, false, turn.now));
-    assert!(!answers_first(&mut bench, other));
+    assert!(is_asked(&mut bench));
 }
 
 #[test]
@@ -113,9 +123,24 @@ fn a_read_that_is_never_answered_has_no_uncertain_outcome() {
 }
 
 #[test]
-fn a_write_is_sent_once() {
+fn a_set_is_repeated_under_its_version_and_a_newer_record_makes_it_uncertain() {
     let (mut bench, key) = elsewhere();
-    assert_eq!(asked(&bench.ask(1, 0, &key, set(b"v"))).len(), 1);
+    let said = bench.ask(1, 0, &key, set(b"v"));
+    let Message::Forward(first) = said.first() else { panic!("not forwarded") };
+    bench.now = NOW.after(CHECK_EVERY);
+    let said = bench.with(|coordinator, turn| coordinator.tick(turn));
+    let Message::Forward(second) = said.first() else { panic!("not repeated") };
+    assert!(first.is_fixed && second.is_fixed && first.after == second.after);
+    let [_, other] = replicas(&bench, &key);
+    let said = reply(&mut bench, other, second.operation, ForwardOutcome::Outdated);
+    assert_eq!(said.answers(), ["Uncertain"]);
+}
+
+#[test]
+fn any_other_write_is_sent_once() {
+    let (mut bench, key) = elsewhere();
+    let delete = Command::Delete(Default::default());
+    assert_eq!(asked(&bench.ask(1, 0, &key, delete)).len(), 1);
     bench.now = NOW.after(4 * HEDGE_AFTER_MAX);
     assert!(asked(&bench.with(|coordinator, turn| coordinator.tick(turn))).is_empty());
 }

@@ -1,0 +1,264 @@
+//! Read leases: in a strict cluster a core answers reads of a hot key by itself, and is never out of date.
+//!
+//! The holder asks *all* replicas for their record. Each of them promises, for a moment, to acknowledge no write
+//! of the key that it coordinates until the holder has dropped its copy (`grants`). Every write is coordinated by
+//! a replica, so it is either in the copy or waits for its end (after Gray and Cheriton, "Leases", 1989).
+//!
+//! ```text
+//! holder  Lease ->  each replica  -> Granted        a write:  Revoke -> holder -> Released -> acknowledged
+//! ```
+//!
+//! The holder counts the time from before it asked, a replica from after it was asked, so clocks need not
+//! agree. No read waits for a lease: without one it asks its quorum. Refused: grants of a read quorum only. Every
+//! replica would have to hold back its acknowledgements, and one that restarts would forget to.
+
+use std::time::Duration;
+
+use arrayvec::ArrayVec;
+
+use super::super::identity::NodeKey;
+use super::super::key_map::KeyMap;
+use super::super::link::Peer;
+use super::super::message::LeaseMessage;
+use super::super::record::{Record, RecordBuf};
+use super::super::store::ReplicaStore;
+use super::super::version::Version;
+use super::grants::{LEASED_BYTES_MAX, fits_a_lease};
+use super::operation::{Kind, Origin, Task};
+use super::{Coordinator, Effects, Turn};
+use crate::hot_keys::COUNTED_MAX;
+use ringlane_ring::REPLICAS_MAX;
+use ringlane_types::codec;
+use ringlane_types::key::Key;
+use ringlane_types::request::{Get, Hit, Marks, Operation as Command, Response, Value};
+use ringlane_types::time::Instant;
+
+/// The leases that one core holds or wants.
+#[derive(Debug)]
+pub(super) struct Leases {
+    by_key: KeyMap<Lease>,
+    count_max: usize,
+}
+
+#[derive(Debug, Default)]
+struct Lease {
+    /// The newest record of all replicas.
+    record: RecordBuf,
+    /// Up to when that is so.
+    until: Instant,
+    /// When it was last considered, or revoked.
+    since: Instant,
+    /// Reads of the key since then.
+    reads: u32,
+    /// The request of that moment, until all have granted it.
+    request: Option<LeaseRequest>,
+}
+
+#[derive(Debug)]
+struct LeaseRequest {
+    ticket: u64,
+    /// Replicas that have not granted it yet.
+    missing: ArrayVec<NodeKey, REPLICAS_MAX>,
+    /// The newest of the records that differ from the copy.
+    newest: RecordBuf,
+    /// Whether any replica holds the same as the copy.
+    is_confirmed: bool,
+}
+
+impl Leases {
+    /// Room for as many as fit into `bytes_max` at their largest, while each is being renewed.
+    pub(super) fn new(bytes_max: usize, hasher: ahash::RandomState) -> Self {
+        let count_max = (bytes_max / (2 * LEASED_BYTES_MAX)).min(COUNTED_MAX);
+        Self { by_key: KeyMap::new(hasher), count_max }
+    }
+
+    /// Drops the copy of `key`, and what was granted so far towards the next one.
+    #[inline]
+    pub(super) fn end(&mut self, key: Key<'_>, now: Instant) {
+        if let Some(lease) = self.by_key.get_mut(key) {
+            *lease = Lease { since: now, ..Lease::default() };
+        }
+    }
+
+    /// The same for all keys.
+    pub(super) fn end_all(&mut self) {
+        self.by_key.clear();
+    }
+
+    /// The state of a hot key, if there is room for it. Those that were not read after `idle_since` give way.
+    fn of(&mut self, key: Key<'_>, idle_since: Instant) -> Option<&mut Lease> {
+        if self.by_key.get(key).is_none() {
+            self.by_key.retain(|_, lease| lease.since >= idle_since);
+            if self.by_key.len() >= self.count_max {
+                return None;
+            }
+            self.by_key.insert(key, Lease::default());
+        }
+        self.by_key.get_mut(key)
+    }
+}
+
+impl Coordinator {
+    /// Whether leases may answer this request, and so count it as hot or not.
+    #[inline]
+    pub(super) fn may_be_leased(&self, task: &Task) -> bool {
+        self.settings.replication.is_strict()
+            && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
+            && task.asked.consistency.is_configured()
+            && !self.settings.leases.duration.is_zero()
+    }
+
+    /// Answers a client's read from a lease, if there is one; asks for one if that is worth it.
+    pub(super) fn answer_by_lease<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &mut Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let Origin::Client(asker) = task.asked.origin else { unreachable!("only clients queue") };
+        let (key, now, settings) = (task.key.get(), turn.now, self.settings.leases);
+        if !self.hot_keys.count(key, now) {
+            return false;
+        }
+        let idle_since = now.before(2 * settings.duration);
+        let Some(lease) = self.leases.of(key, idle_since) else { return false };
+        lease.reads = lease.reads.saturating_add(1);
+        // Renewed when half of it is over, so that there is no gap.
+        let period = settings.duration / if lease.request.is_some() { 1 } else { 2 };
+        if now.since(lease.since) >= period {
+            let is_worth_it = lease.reads >= settings.reads_min && lease.since >= idle_since;
+            (lease.reads, lease.since, lease.request) = (0, now, None);
+            if is_worth_it {
+                self.ask_for_lease(task, turn);
+                // This read goes to the replicas, so that they do not evict the key as unused.
+                return false;
+            }
+        }
+        if turn.effects.present_time(now) >= lease.until
+            || lease.record.value_bytes() > task.allowance().0 as usize
+        {
+            return false;
+        }
+        assert!(lease.until.since(now) <= settings.duration, "no longer than it was granted");
+        let mut response = response_of(&lease.record.get(), key, now);
+        if task.asked.kind == Kind::LeaseRead && !suits_meta_get(task, &mut response) {
+            return false;
+        }
+        turn.effects.answer(asker, &response);
+        self.counters.leased_reads += 1;
+        self.leave_queue(asker, key);
+        task.set_answered();
+        true
+    }
+
+    fn ask_for_lease<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let (key, point) = (task.key.get(), task.asked.point);
+        let members = self.topology.members(point);
+        let is_replica = self.topology.is_among(&members);
+        let others = members.iter().filter(|(node, _)| *node != self.topology.me);
+        if self.topology.present(&members) < self.settings.replication.replicas().into()
+            || others.clone().count() + usize::from(is_replica) < members.len()
+            || self.topology.pending_transfer(point, 0).is_some()
+        {
+            return;
+        }
+        let mut newest = RecordBuf::default();
+        if is_replica && let Some(own) = self.attempts.disclose(key, turn.store, turn.now) {
+            if !fits_a_lease(key, &own) {
+                return;
+            }
+            newest.set(&own);
+        }
+        let lease = self.leases.by_key.get_mut(key).expect("it is being read");
+        let (ticket, stamp) = (self.clock.next(turn.now).0, self.topology.stamp());
+        let (duration, known) = (self.settings.leases.duration, lease.record.version());
+        for (node, _) in others.clone() {
+            let to = self.topology.peer(*node, key).expect("it is present");
+            let Some(out) = turn.effects.request_buffer(to, 0).open() else { return };
+            LeaseMessage::Lease { ticket, stamp, duration, known, key }.write(out);
+        }
+        let missing = others.map(|(node, _)| *node).collect();
+        lease.request = Some(LeaseRequest { ticket, missing, newest, is_confirmed: false });
+    }
+
+    /// A replica grants a lease. It sends its `record` unless that is the same as the copy.
+    pub(super) fn lease_granted(
+        &mut self,
+        from: Peer,
+        (ticket, key): (u64, Key<'_>),
+        record: Option<&Record<'_>>,
+        now: Instant,
+    ) {
+        let Some(lease) = self.leases.by_key.get_mut(key) else { return };
+        let Some(request) = lease.request.as_mut().filter(|it| it.ticket == ticket) else { return };
+        match record {
+            None => request.is_confirmed = true,
+            Some(record) if !fits_a_lease(key, record) => return,
+            Some(record) if self.clock.observe(record.version, now).is_err() => return,
+            Some(record) => drop(request.newest.merge(record)),
+        }
+        request.missing.retain(|node| *node != from.node);
+        if let Some(request) = lease.request.take_if(|request| request.missing.is_empty()) {
+            if !request.is_confirmed || request.newest.version() > lease.record.version() {
+                lease.record = request.newest;
+            }
+            lease.until = lease.since.after(self.settings.leases.duration);
+            self.counters.leases += 1;
+        }
+    }
+}
+
+/// Settings of read leases.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseSettings {
+    /// How long one lasts, and so how long a holder that has stopped delays writes. Zero: none is asked for.
+    pub duration: Duration,
+    /// Reads of a hot key within half of that time that make it worth a lease.
+    pub reads_min: u32,
+}
+
+impl Default for LeaseSettings {
+    /// Short enough for a write to outwait a dead holder by its first check.
+    fn default() -> Self {
+        Self { duration: Duration::from_millis(40), reads_min: 4 }
+    }
+}
+
+/// Makes `response` the answer to a meta get. False if that could change the item, and is for the replicas.
+fn suits_meta_get(task: &Task, response: &mut Response<'_>) -> bool {
+    let request = codec::decode_request(&task.request).expect("checked at first");
+    let Command::Get(get) = request.operation else { return false };
+    if let Response::Hit(hit) = response {
+        if hit.marks.has(Marks::STALE) {
+            return false;
+        }
+        if get.omits_value {
+            hit.value = Value::Whole(b"");
+        }
+    }
+    Get { lease: false, omits_value: false, ..get }.is_plain()
+}
+
+/// What a plain read finds in `record`.
+fn response_of<'r>(record: &Record<'r>, key: Key<'r>, now: Instant) -> Response<'r> {
+    let Some(live) = record.visible(now) else { return Response::Miss };
+    assert!(record.version != Version::NONE, "a value was written");
+    Response::Hit(Hit {
+        item: None,
+        key: key.bytes,
+        value: live.value,
+        value_bytes: live.value.len() as u32,
+        flags: live.flags,
+        cas: live.token.unwrap_or(record.version.0),
+        deadline: live.deadline,
+        deadline_before: live.deadline,
+        // It is hot.
+        marks: Marks::stored(live.marks).with(Marks::FETCHED, true),
+        idle_seconds: 0,
+        class: 0,
+        item_bytes: 0,
+    })
+}

@@ -1,0 +1,80 @@
+//! Reads without a quorum: for clients that prefer an old value to an error, a replica shows what it has.
+
+use std::time::Duration;
+
+use super::super::store::ReplicaStore;
+use super::super::version::Version;
+use super::operation::{Origin, Task};
+use super::phase::Forwarded;
+use super::{CHECK_EVERY, Coordinator, Effects, Turn};
+use ringlane_types::codec;
+use ringlane_types::request::{Consistency, Marks, Operation as Command, Response};
+use ringlane_types::time::Instant;
+
+/// Such a read waits no longer than this for replicas that are silent, but not known to be dead yet.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+impl Coordinator {
+    /// Whether a read that accepts a stale value has waited long enough for its quorum.
+    pub(super) fn is_impatient(&self, task: &Task, now: Instant) -> bool {
+        let arrived = task.asked.until.before(self.settings.retention.operation);
+        accepts_stale(task) && now.since(arrived) >= PATIENCE
+    }
+
+    /// Whether such a read gives up on the nodes that it was forwarded to: one that runs would have answered.
+    pub(super) fn looks_further(
+        &mut self,
+        forwarded: &Forwarded,
+        task: &Task,
+        now: Instant,
+    ) -> bool {
+        let gives_up =
+            accepts_stale(task) && now.since(forwarded.sent_at) >= PATIENCE + 2 * CHECK_EVERY;
+        for asked in
+            [Some(forwarded.to), forwarded.hedge].into_iter().flatten().filter(|_| gives_up)
+        {
+            self.topology.peers.note_if_silent(asked, forwarded.sent_at, now);
+        }
+        gives_up
+    }
+
+    /// Performs a read that has found no quorum on this node's record, if it is a replica and the client accepts
+    /// that. A hit is marked.
+    pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &mut Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        if !accepts_stale(task) || !self.topology.is_among(&self.topology.members(task.asked.point))
+        {
+            return false;
+        }
+        let mut request = codec::decode_request(&task.request).expect("checked at first");
+        if let Origin::Node(peer, _) = task.asked.origin
+            && self.answer_must_wait(peer, &request, turn)
+        {
+            return false;
+        }
+        if let Command::Get(get) = &mut request.operation {
+            // Winning the right to refresh an item is a write.
+            get.lease = false;
+        }
+        assert!(!request.operation.may_change(), "nothing is written without a quorum");
+        request.hash = self.hash(request.full_key());
+        self.attempts.expose(request.full_key());
+        let mut found = Vec::new();
+        turn.store.execute(&request, Version::NONE, turn.now, &mut found);
+        let mut response = codec::decode_response(&found).expect("encoded by the store");
+        if let Response::Hit(hit) = &mut response {
+            hit.marks = hit.marks.with(Marks::UNCONFIRMED, true);
+        }
+        task.response.resize(found.len(), 0);
+        codec::encode_response(&response, &mut task.response);
+        self.counters.stale_reads += 1;
+        true
+    }
+}
+
+fn accepts_stale(task: &Task) -> bool {
+    task.asked.consistency == Consistency::Stale && !task.asked.kind.may_change()
+}
