@@ -19,7 +19,7 @@ use rand::{RngExt, SeedableRng};
 use super::flushed::Flushed;
 use super::governor_notice::GovernorNotice;
 use super::identity::{Boot, Identity, NodeKey};
-use super::membership::{Membership, MembershipEffect, MembershipEvent, MembershipSettings};
+use super::membership::{Membership, MembershipEvent, MembershipSettings};
 use super::message::{Messages, NodeMessage};
 use super::quorum::Replication;
 use super::roster::{Roster, RosterChange, RosterMember};
@@ -28,14 +28,17 @@ use super::roster_consensus::{
 };
 use super::view::View;
 use ringlane_ring::RingParameters;
-use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
 mod event;
 mod founding;
+mod hot_list;
+mod hot_points;
 mod link_loss_probes;
+mod liveness;
 mod log_lines;
 mod names;
+mod outdated;
 mod rebalancing;
 mod replacing;
 mod report;
@@ -45,9 +48,14 @@ mod tests;
 
 pub use event::{GovernorEffect, GovernorEvent, LogLine, MemberStatus};
 use founding::Founding;
+pub use hot_list::{HOT_KEYS_REPORTED, KeyRates};
+use hot_list::{HotList, Reporter};
+pub use hot_points::HOT_POINTS_MAX;
+use hot_points::HotPoints;
 use link_loss_probes::LinkLossProbes;
-use log_lines::{log, log_datagram, send_consensus};
+use log_lines::{log, send_consensus};
 use names::JoinNames;
+use outdated::Standing;
 use rebalancing::{Rebalancing, Status};
 pub use report::Departure;
 pub use steering::SteeringRefusal;
@@ -56,6 +64,9 @@ pub use steering::SteeringRefusal;
 const ROUND_PERIOD: Duration = Duration::from_secs(1);
 /// Longest delay of a decision for nodes that are still copying.
 const HOLD_MAX: Duration = Duration::from_secs(600);
+
+/// A node that is behind hears so from all others at once. It asks one of them in this time.
+const CHAIN_REQUEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Maximum other nodes remembered, including dead ones.
 const KNOWN_MAX: usize = 4096;
@@ -81,6 +92,8 @@ pub struct GovernorSettings {
     pub replace_after: Option<Duration>,
     /// This node's weight on the ring.
     pub weight: u32,
+    /// This node's zone; empty for none.
+    pub zone: Box<str>,
     /// Cores of this node.
     pub core_count: usize,
 }
@@ -102,12 +115,22 @@ pub struct Governor {
     majority_since: Instant,
     flushed: Flushed,
     round_at: Instant,
+    request_chain_at: Instant,
     /// Until this node has a cluster; never for one that is to join another history.
     founding: Option<Founding>,
     leaving: bool,
     handed_over: bool,
     ended: bool,
     gone: Vec<(NodeKey, Boot)>,
+    /// The rank that this node requests; 0 until it is promoted.
+    rank: u64,
+    standing: Standing,
+    /// Deletions that arrived before this may be lost, on some core.
+    tombstone_horizon: Instant,
+    /// What is hot on this node, and in the whole cluster.
+    hot_here: HotPoints,
+    hot_anywhere: HotPoints,
+    hot_list: HotList,
 }
 
 #[derive(Clone, Debug)]
@@ -137,11 +160,18 @@ impl Governor {
             majority_since: Instant::default(),
             flushed: Flushed::NOTHING,
             round_at: Instant::default(),
+            request_chain_at: Instant::default(),
             founding: None,
             leaving: false,
             handed_over: false,
             ended: false,
             gone: Vec::new(),
+            rank: 0,
+            standing: Standing::New,
+            tombstone_horizon: Instant::default(),
+            hot_here: HotPoints::default(),
+            hot_anywhere: HotPoints::default(),
+            hot_list: HotList::default(),
         }
     }
 
@@ -171,13 +201,7 @@ impl Governor {
             return;
         }
         match event {
-            GovernorEvent::Start => {
-                assert!(self.founding.is_none() && self.view.is_none(), "a node starts once");
-                self.round_at = now;
-                self.founding = Some(Founding::new(now));
-                self.gossip(MembershipEvent::Start, now, effects);
-                self.round(now, effects);
-            }
+            GovernorEvent::Start => self.start(now, effects),
             GovernorEvent::Tick => {
                 self.gossip(MembershipEvent::Tick, now, effects);
                 self.agree(ConsensusEvent::Tick, now, effects);
@@ -220,6 +244,17 @@ impl Governor {
                 self.settings.weight = weight;
                 self.round(now, effects);
             }
+            GovernorEvent::Promote => self.promote(now, effects),
+            GovernorEvent::Hot(point) => {
+                self.hot_here.note([point.0], now);
+                self.hot_anywhere.note([point.0], now);
+            }
+            GovernorEvent::Asked { core, rates } => {
+                self.hot_list.note(Reporter::Core(core), rates.to_vec(), now)
+            }
+            GovernorEvent::TombstonesLost { before } => {
+                self.tombstone_horizon = self.tombstone_horizon.max(before);
+            }
             GovernorEvent::Forget(node) => self.forget(node, now, effects),
             GovernorEvent::Leave => {
                 self.leaving = true;
@@ -256,13 +291,27 @@ impl Governor {
         self.membership.admits_link(node, boot, pass)
     }
 
+    fn start(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
+        assert!(self.founding.is_none() && self.view.is_none(), "a node starts once");
+        self.round_at = now;
+        self.founding = Some(Founding::new(now));
+        self.gossip(MembershipEvent::Start, now, effects);
+        self.round(now, effects);
+    }
+
     /// Re-evaluates all goals, and reports this node's status.
     fn round(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
         self.round_at = now.after(ROUND_PERIOD);
         self.found_cluster(now, effects);
+        self.note_majority(now);
+        self.forget_outdated(effects);
         self.update_gone(now);
         self.request_own_membership(now, effects);
-        self.note_majority(now);
+        self.hot_here.expire(now);
+        self.hot_anywhere.expire(now);
+        if let Some(rates) = &self.hot_list.due_report(now) {
+            self.send_to_all(&NodeMessage::HotKeys { rates }, effects);
+        }
         self.consensus.withdraw_replacements();
         if self.is_in_roster() {
             let removals = self.gone.iter().map(|&(key, boot)| RosterChange::Remove { key, boot });
@@ -277,7 +326,8 @@ impl Governor {
 
     fn own_entry(&self) -> RosterMember {
         let Identity { id, key, gossip, link, boot, .. } = self.identity().clone();
-        RosterMember { id, key, boot, weight: self.settings.weight, slot: 0, gossip, link }
+        let (weight, zone, rank) = (self.settings.weight, self.settings.zone.clone(), self.rank);
+        RosterMember { id, key, boot, weight, zone, rank, slot: 0, gossip, link }
     }
 
     fn is_in_roster(&self) -> bool {
@@ -290,8 +340,10 @@ impl Governor {
         let Identity { key, boot, .. } = *self.identity();
         let change = if self.leaving {
             RosterChange::Remove { key, boot }
-        } else {
+        } else if self.is_fit_to_join(now, effects) {
             RosterChange::Add(self.own_entry())
+        } else {
+            return;
         };
         if self.consensus.roster().is_some_and(|roster| roster.satisfies(&change)) {
             return;
@@ -332,8 +384,13 @@ impl Governor {
         let (stamp, epoch) =
             self.consensus.roster().map_or((0, 0), |roster| (roster.digest(), roster.epoch));
         let (settled, flushed) = (self.rebalancing.own_settled(), self.flushed);
+        let hot = &self.hot_here.to_bytes();
+        self.send_to_all(&NodeMessage::Status { stamp, epoch, settled, flushed, hot }, effects);
+    }
+
+    fn send_to_all(&self, message: &NodeMessage<'_>, effects: &mut Vec<GovernorEffect>) {
         let mut bytes = Vec::new();
-        NodeMessage::Status { stamp, epoch, settled, flushed }.write(&mut bytes);
+        message.write(&mut bytes);
         for (node, _) in self.known.iter().filter(|(_, known)| known.alive) {
             effects.push(GovernorEffect::Send { to: *node, bytes: bytes.clone() });
         }
@@ -364,7 +421,9 @@ impl Governor {
             self.hand_over(effects);
         }
         let Some(epoch) = self.consensus.roster().map(|roster| roster.epoch) else { return };
-        if !self.is_rebalanced() {
+        // Every status of every member comes here.
+        let is_known = !self.leaving && self.rebalancing.has_announced(epoch);
+        if is_known || !self.is_rebalanced() {
             return;
         }
         if self.rebalancing.announce(epoch) {
@@ -407,8 +466,9 @@ impl Governor {
                 }
                 self.agree(ConsensusEvent::Message { from, message }, now, effects);
             }
-            NodeMessage::Status { stamp, epoch, settled, flushed } => {
-                self.rebalancing.reported(from, Status { epoch, settled });
+            NodeMessage::Status { stamp, epoch, settled, flushed, hot } => {
+                self.rebalancing.reported(from, Status { epoch, settled, heard: Some(now) });
+                self.hot_anywhere.read(hot, now);
                 // It is reported again every second, so one that is merely early is not lost.
                 if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {
                     self.flush(&flushed, effects);
@@ -417,7 +477,9 @@ impl Governor {
                     .consensus
                     .roster()
                     .map_or((0, 0), |roster| (roster.digest(), roster.epoch));
-                if own_epoch > 0 && stamp != own_stamp && epoch >= own_epoch {
+                let is_behind = own_epoch > 0 && stamp != own_stamp && epoch >= own_epoch;
+                if is_behind && now >= self.request_chain_at {
+                    self.request_chain_at = now.after(CHAIN_REQUEST_PAUSE);
                     send_consensus(
                         from,
                         ConsensusMessage::RequestChain { digest: own_stamp },
@@ -428,93 +490,9 @@ impl Governor {
                 // It may have been the last one that this node waited for.
                 self.found_cluster(now, effects);
             }
+            NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             _ => {}
         }
-    }
-
-    fn gossip(
-        &mut self,
-        event: MembershipEvent<'_>,
-        now: Instant,
-        effects: &mut Vec<GovernorEffect>,
-    ) {
-        let mut outcome = Vec::new();
-        self.membership.handle(event, now, &mut outcome);
-        for effect in outcome {
-            match effect {
-                MembershipEffect::Send { to, bytes } => {
-                    effects.push(GovernorEffect::Datagram { to, bytes });
-                }
-                MembershipEffect::Alive(identity) => self.alive(identity, now, effects),
-                MembershipEffect::Dead(identity) => self.dead(identity, now, effects),
-                MembershipEffect::Rejoined => {
-                    let text = "rejoined: the other nodes had declared this node dead".into();
-                    log(effects, true, self.identity().key.0, text);
-                }
-                MembershipEffect::Refused { from, reason } => {
-                    let text = format!("refused {from}: {}", reason.sentence());
-                    log_datagram(effects, LogKind::Refused, from, text);
-                }
-                MembershipEffect::RefusedBy { from, reason } => {
-                    let sentence = reason.sentence();
-                    let text = format!("{from} refuses this node: {sentence}");
-                    log_datagram(effects, LogKind::RefusedBy, from, text);
-                }
-                MembershipEffect::Superseded { by } => {
-                    self.ended = true;
-                    effects.push(GovernorEffect::Superseded { by });
-                }
-            }
-        }
-    }
-
-    fn alive(&mut self, identity: Identity, now: Instant, effects: &mut Vec<GovernorEffect>) {
-        let Identity { key: node, boot, link: address, .. } = identity;
-        assert!(node != self.identity().key, "a node is no other node to itself");
-        self.link_loss_probes.end(node);
-        if let Some(former) = self.known.get(&node)
-            && former.identity.boot != boot
-        {
-            let boot = former.identity.boot;
-            let address = former.identity.link;
-            effects.push(GovernorEffect::Link { node, boot, address, wanted: false });
-            effects.push(GovernorEffect::Notice(GovernorNotice::Liveness {
-                node,
-                boot,
-                alive: false,
-            }));
-            self.rebalancing.forget(node);
-        }
-        log(effects, false, node.0, format!("node {} is alive at {address}", identity.id));
-        self.remember(node, Known { identity, alive: true, since: now });
-        effects.push(GovernorEffect::Notice(GovernorNotice::Liveness { node, boot, alive: true }));
-        effects.push(GovernorEffect::Link { node, boot, address, wanted: true });
-        self.round_at = now;
-    }
-
-    fn dead(&mut self, identity: Identity, now: Instant, effects: &mut Vec<GovernorEffect>) {
-        let Identity { key: node, boot, link: address, .. } = identity;
-        self.link_loss_probes.end(node);
-        log(effects, true, node.0, format!("node {} is dead", identity.id));
-        self.remember(node, Known { identity, alive: false, since: now });
-        effects.push(GovernorEffect::Notice(GovernorNotice::Liveness { node, boot, alive: false }));
-        effects.push(GovernorEffect::Link { node, boot, address, wanted: false });
-        self.round_at = now;
-    }
-
-    /// Remembers a node's state, replacing a dead non-member at the limit.
-    fn remember(&mut self, node: NodeKey, known: Known) {
-        if self.known.len() >= KNOWN_MAX && !self.known.contains_key(&node) {
-            let is_member = |key| self.consensus.roster().is_some_and(|r| r.member(key).is_some());
-            let mut others = self.known.iter();
-            let gone = others.find(|(key, other)| !other.alive && !is_member(**key));
-            let Some(forgotten) = gone.map(|(key, _)| *key) else { return };
-            self.known.remove(&forgotten);
-            self.rebalancing.forget(forgotten);
-        }
-        assert!(node == known.identity.key, "a node is known by its key");
-        self.known.insert(node, known);
-        assert!(self.known.len() <= KNOWN_MAX);
     }
 
     fn agree(&mut self, event: ConsensusEvent, now: Instant, effects: &mut Vec<GovernorEffect>) {
@@ -589,6 +567,7 @@ impl Governor {
         self.gone.clear();
         self.rebalancing = Rebalancing::new(self.settings.core_count);
         self.founding = None;
+        self.standing = Standing::New;
         effects.push(GovernorEffect::Notice(GovernorNotice::RestartedEmpty(boot)));
         self.gossip(MembershipEvent::Start, now, effects);
     }

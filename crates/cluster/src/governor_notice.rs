@@ -23,6 +23,9 @@ pub enum GovernorNotice {
     /// Every live member holds all data assigned to it up to the roster of this epoch: data of
     /// other nodes may be dropped.
     Rebalanced(u64),
+    /// Others have taken this node's place and have all that it holds, which may have been deleted since: it is to
+    /// be dropped. [`GovernorNotice::Flushed`] follows.
+    Redundant,
     /// Everything up to this is flushed.
     Flushed(Flushed),
     /// This node begins a new boot, without data or membership: another history of the cluster

@@ -7,7 +7,10 @@ use super::super::flushed::Flushed;
 use super::super::governor_notice::GovernorNotice;
 use super::super::identity::{Boot, NodeKey};
 use super::super::membership::Health;
+use ringlane_ring::Point;
+use ringlane_types::key::KeyBuf;
 use ringlane_types::log_limiter::LogKind;
+use ringlane_types::time::Instant;
 
 /// An event for the governor.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +63,22 @@ pub enum GovernorEvent<'b> {
     Flush(Flushed),
     /// This node's weight has changed.
     SetWeight(u32),
+    /// This node is to be the first replica of all its keys, until it is restarted or another one is promoted.
+    Promote,
+    /// Clients of a core ask very often for the key at this point. Repeated every second while it is so.
+    Hot(Point),
+    /// What the clients of a core ask for most. Repeated every second while any key is hot.
+    Asked {
+        /// The core.
+        core: usize,
+        /// The keys with their requests per minute, the hottest first.
+        rates: &'b [(KeyBuf, u32)],
+    },
+    /// A core has run out of memory for tombstones.
+    TombstonesLost {
+        /// Those that arrived before this may be missing.
+        before: Instant,
+    },
     /// An operator wants this dead node off the roster now; see [`Governor::forgettable`].
     ///
     /// [`Governor::forgettable`]: super::Governor::forgettable
@@ -153,4 +172,6 @@ pub struct MemberStatus {
     pub epoch: u64,
     /// The epoch up to which it has all its data.
     pub settled: u64,
+    /// When it last reported that, as it does every second; `None` if never, and for this node.
+    pub heard: Option<Instant>,
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::identity::NodeKey;
 use crate::roster::{Roster, RosterMember};
+use ringlane_types::time::Instant;
 
 /// What one node reports of itself.
 #[derive(Clone, Copy, Debug, Default)]
@@ -12,6 +13,8 @@ pub(super) struct Status {
     pub epoch: u64,
     /// It holds everything assigned to it up to the roster of this epoch.
     pub settled: u64,
+    /// When it has said so.
+    pub heard: Option<Instant>,
 }
 
 /// The progress of all members, as far as this node knows.
@@ -83,6 +86,11 @@ impl Rebalancing {
 
     fn has_settled(&self, node: NodeKey, epoch: u64) -> bool {
         self.others.get(&node).is_some_and(|status| status.settled >= epoch)
+    }
+
+    /// Whether the cores have been told that `epoch` is complete.
+    pub(super) fn has_announced(&self, epoch: u64) -> bool {
+        self.announced >= epoch
     }
 
     /// All have everything up to the roster of `epoch`. Returns whether that is news.

@@ -1,9 +1,10 @@
 //! What a governor shows to operators.
 
 use super::rebalancing::Status;
-use super::{Governor, MemberStatus};
+use super::{Governor, KeyRates, MemberStatus};
 use crate::identity::{Boot, Identity, NodeKey};
 use crate::membership::Health;
+use ringlane_ring::Point;
 
 /// Whether this node is leaving its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,6 +28,16 @@ impl Governor {
         }
     }
 
+    /// The points of keys that are read very often, through any node.
+    pub fn hot_points(&self) -> Vec<Point> {
+        self.hot_anywhere.points().collect()
+    }
+
+    /// The keys that clients ask for most, through all nodes together, the hottest first.
+    pub fn hot_keys(&self) -> KeyRates {
+        self.hot_list.sums(|_| true)
+    }
+
     /// All members and former members that are remembered, this node included, by id.
     pub fn members(&self) -> Vec<MemberStatus> {
         let roster = self.consensus.roster();
@@ -43,7 +54,7 @@ impl Governor {
             .into_iter()
             .map(|(identity, health)| {
                 let status = self.rebalancing.status(identity.key).unwrap_or_default();
-                let Status { epoch, settled } = status;
+                let Status { epoch, settled, heard } = status;
                 let Identity { id, key, boot, link, .. } = identity;
                 MemberStatus {
                     weight: weight(key, boot),
@@ -54,6 +65,7 @@ impl Governor {
                     health,
                     epoch,
                     settled,
+                    heard,
                 }
             })
             .collect();
@@ -66,6 +78,7 @@ impl Governor {
             boot: me.boot,
             link: me.link,
             health: Health::Alive,
+            heard: None,
         });
         members.sort_by(|a, b| a.id.cmp(&b.id));
         members.dedup_by(|a, b| a.key == b.key);

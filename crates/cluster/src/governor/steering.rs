@@ -140,6 +140,24 @@ impl Governor {
         }
     }
 
+    /// Whether this node is on the roster with a rank above all others.
+    pub fn is_promoted(&self) -> bool {
+        let own = self.roster().and_then(|roster| roster.member(self.identity().key));
+        own.is_some_and(|own| own.rank > self.highest_other_rank())
+    }
+
+    /// Requests a rank above all others.
+    pub(super) fn promote(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
+        self.rank = self.rank.max(self.highest_other_rank().saturating_add(1));
+        self.round(now, effects);
+    }
+
+    fn highest_other_rank(&self) -> u64 {
+        let members = self.roster().map_or(&[][..], |roster| roster.members());
+        let others = members.iter().filter(|member| member.key != self.identity().key);
+        others.map(|member| member.rank).max().unwrap_or(0)
+    }
+
     /// Treats a dead member as one that has been dead for long.
     pub(super) fn forget(
         &mut self,

@@ -61,6 +61,7 @@ impl World {
             replace_after: Some(Duration::from_secs(10)),
             weight: 1,
             core_count: 1,
+            zone: Default::default(),
         };
         let seed = boot.0 ^ u64::from(number);
         let node = Node {
@@ -509,7 +510,7 @@ fn a_flush_that_a_member_has_seen_in_the_future_is_not_passed_on_until_then() {
     let flushed = Flushed::of(Databases::ALL, version);
     let report = |world: &mut World| {
         let mut bytes = Vec::new();
-        NodeMessage::Status { stamp: 0, epoch: 0, settled: 0, flushed }.write(&mut bytes);
+        NodeMessage::Status { stamp: 0, epoch: 0, settled: 0, flushed, hot: &[] }.write(&mut bytes);
         world.deliver(0, GovernorEvent::Message { from, bytes: &bytes });
         world.nodes[0].governor.flushed
     };

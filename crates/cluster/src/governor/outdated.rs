@@ -1,0 +1,93 @@
+//! Members that have missed deletions which nobody can tell them any more.
+//!
+//! Tombstones have a budget. If those that came after a member's death are lost, its return could restore deleted
+//! keys. So it is forgotten at once, where an operator could have that done without force. A node that finds itself
+//! forgotten drops what it holds as soon as the members are known to have everything, and then copies its ranges anew.
+
+use std::time::Duration;
+
+use super::log_lines::log;
+use super::{Governor, GovernorEffect, Known};
+use crate::governor_notice::GovernorNotice;
+use ringlane_types::time::Instant;
+
+/// A member may have missed deletions for this long before it was declared dead.
+const UNNOTICED_MAX: Duration = Duration::from_secs(10);
+/// How long a forgotten node waits to hear from all members.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// How this boot stands with the roster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// It holds nothing that may be outdated.
+    New,
+    Member,
+    /// It has learned then that it was taken off the roster.
+    Forgotten(Instant),
+}
+
+impl Governor {
+    /// Treats dead members as long gone if deletions that they have missed are lost.
+    pub(super) fn forget_outdated(&mut self, effects: &mut Vec<GovernorEffect>) {
+        let Some(roster) = self.roster().filter(|_| self.needs_no_single_node()).cloned() else {
+            return;
+        };
+        for member in roster.members() {
+            let has_missed = |known: &Known| {
+                // To a node that was cut off itself, all others looked dead.
+                known.since > self.majority_since
+                    && known.since.before(UNNOTICED_MAX) < self.tombstone_horizon
+            };
+            if self.known.get(&member.key).is_some_and(|known| !known.alive && has_missed(known))
+                && self.forgettable(&member.id, false).is_ok()
+            {
+                let id = &member.id;
+                let text = format!(
+                    "forgetting node {id}: --tombstone-memory is too little to tell it all deletions"
+                );
+                log(effects, true, member.key.0, text);
+                self.known.get_mut(&member.key).expect("seen above").since = Instant::default();
+            }
+        }
+    }
+
+    /// Whether a node that is cut off can neither answer by itself nor have the only copy of a write.
+    fn needs_no_single_node(&self) -> bool {
+        self.settings.replication.is_strict() && self.settings.replication.replaces_dead()
+    }
+
+    /// Whether this node may request its membership: not with data that others have surpassed.
+    pub(super) fn is_fit_to_join(
+        &mut self,
+        now: Instant,
+        effects: &mut Vec<GovernorEffect>,
+    ) -> bool {
+        let since = match self.standing {
+            _ if self.is_in_roster() => {
+                self.standing = Standing::Member;
+                return true;
+            }
+            Standing::New => return true,
+            Standing::Member => now,
+            Standing::Forgotten(since) => since,
+        };
+        // Of members that are dead it cannot know. But the living have copied all that a quorum had.
+        let has_waited =
+            self.is_rebalanced() && now.since(since.max(self.majority_since)) >= PATIENCE;
+        let is_redundant = self.is_handed_over() || (has_waited && self.needs_no_single_node());
+        if !is_redundant && !has_waited {
+            self.standing = Standing::Forgotten(since);
+            return false;
+        }
+        let how =
+            if is_redundant { "without data" } else { "with data that a dead member may need" };
+        let text = format!("the others have forgotten this node: joining them {how}");
+        log(effects, true, self.identity().key.0, text);
+        if is_redundant {
+            effects.push(GovernorEffect::Notice(GovernorNotice::Redundant));
+            effects.push(GovernorEffect::Notice(GovernorNotice::Flushed(self.flushed)));
+        }
+        self.standing = Standing::New;
+        true
+    }
+}
