@@ -203,7 +203,8 @@ impl Source {
             [] => vec![self.lay_node(asked, topology, &itself(topology))],
             nodes => nodes.iter().map(|node| self.lay_node(asked, topology, node)).collect(),
         };
-        let mut layout = Layout { parameters: RingParameters::default(), nodes };
+        let hot_keys = topology.hot_keys.clone();
+        let mut layout = Layout { parameters: RingParameters::default(), nodes, hot_keys };
         if let (Some(ring), true) = (topology.ring, layout.nodes.len() > 1) {
             layout.parameters = parameters(ring)?;
         }
@@ -237,7 +238,7 @@ impl Source {
         let (id, weight) = (node.id.to_owned(), u32::from(node.weight));
         // Irrelevant facts must not make two layouts differ.
         let hash_seed = if endpoints.len() > 1 { node.hash_seed } else { 0 };
-        LaidNode { id, weight, endpoints, hash_seed }
+        LaidNode { id, weight, zone: node.zone.into(), rank: node.rank, endpoints, hash_seed }
     }
 }
 
@@ -299,6 +300,8 @@ mod tests {
             ip: Some([10, 0, 0, last].into()),
             port: 11211,
             shard_ports: Some(21000),
+            rank: 0,
+            zone: "",
         }
     }
 

@@ -5,6 +5,9 @@
 //! its own keys. What the nodes (see `discovery`) or the command line describe is first stored as a
 //! [`Layout`], which can be compared with the previous one; the ring is built only from a new one.
 
+use std::cell::Cell;
+
+use ringlane_protocol::compact::HotRoute;
 use ringlane_ring::{Ring, RingNode, RingParameters};
 use ringlane_types::hash::core_of;
 
@@ -17,6 +20,8 @@ pub struct Layout {
     pub parameters: RingParameters,
     /// The nodes, by id.
     pub nodes: Vec<LaidNode>,
+    /// Keys whose reads are spread over several nodes.
+    pub hot_keys: Vec<HotRoute>,
 }
 
 /// One node.
@@ -26,6 +31,10 @@ pub struct LaidNode {
     pub id: String,
     /// Its share of the keys relative to other nodes.
     pub weight: u32,
+    /// Its zone; empty for none.
+    pub zone: String,
+    /// Above 0 if it was promoted.
+    pub rank: u64,
     /// Its endpoints: none, one address, or one per core.
     pub endpoints: Vec<Address>,
     /// Determines the core that owns a key.
@@ -52,10 +61,27 @@ struct Node {
     hash_seed: u64,
 }
 
+impl Node {
+    #[inline]
+    fn endpoint(self, key: &[u8]) -> usize {
+        match self.cores {
+            1 => self.first_endpoint,
+            cores => self.first_endpoint + core_of(key, self.hash_seed, cores) as usize,
+        }
+    }
+}
+
 impl LaidNode {
     /// A node with one address.
     pub fn at(id: &str, weight: u32, address: Address) -> Self {
-        Self { id: id.into(), weight, endpoints: vec![address], hash_seed: 0 }
+        Self {
+            id: id.into(),
+            weight,
+            zone: String::new(),
+            rank: 0,
+            endpoints: vec![address],
+            hash_seed: 0,
+        }
     }
 }
 
@@ -63,7 +89,7 @@ impl Layout {
     /// One server at one address.
     pub fn one(address: Address) -> Self {
         let nodes = vec![LaidNode::at("", 1, address)];
-        Self { parameters: RingParameters::default(), nodes }
+        Self { parameters: RingParameters::default(), nodes, hot_keys: Vec::new() }
     }
 
     /// Nodes listed on the command line.
@@ -72,7 +98,7 @@ impl Layout {
         let mut nodes: Vec<LaidNode> = nodes.iter().map(laid).collect();
         // The ring numbers nodes by their ids in order.
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        Self { parameters, nodes }
+        Self { parameters, nodes, hot_keys: Vec::new() }
     }
 
     /// Reduces the layout to at most `max` endpoints, at least one: first each node to one address,
@@ -106,10 +132,11 @@ impl Routes {
         let fallback = fallback.ok_or("no node can be reached")?;
         let mut ring = None;
         if nodes.len() > 1 {
-            let members = layout
-                .nodes
-                .iter()
-                .map(|node| RingNode { id: node.id.as_str().into(), weight: node.weight });
+            let members = layout.nodes.iter().map(|node| RingNode {
+                zone: node.zone.as_str().into(),
+                rank: node.rank,
+                ..RingNode::new(node.id.as_str(), node.weight)
+            });
             let built = Ring::new(0, layout.parameters, members);
             ring = Some(built.map_err(|error| format!("no ring: {error}"))?);
         }
@@ -142,10 +169,27 @@ impl Routes {
         if node.cores == 0 {
             node = self.instead(key);
         }
-        match node.cores {
-            1 => node.first_endpoint,
-            cores => node.first_endpoint + core_of(key, node.hash_seed, cores) as usize,
-        }
+        node.endpoint(key)
+    }
+
+    /// The same for a plain read: those of a hot key take turns over the nodes that answer them.
+    #[inline]
+    pub fn endpoint_for_read(&self, key: &[u8]) -> usize {
+        let reader = if self.layout.hot_keys.is_empty() { None } else { self.next_reader(key) };
+        reader.map_or_else(|| self.endpoint(key), |node| node.endpoint(key))
+    }
+
+    fn next_reader(&self, key: &[u8]) -> Option<Node> {
+        thread_local!(static TURN: Cell<usize> = const { Cell::new(0) });
+        let ring = self.ring.as_ref()?;
+        let point = ring.point_of(key);
+        let hot = self.layout.hot_keys.iter().find(|hot| hot.point == point.0)?;
+        let readers = || {
+            let nodes = ring.walk(point).take(hot.readers.into());
+            nodes.map(|node| self.nodes[usize::from(node.0)]).filter(|node| node.cores > 0)
+        };
+        let turn = TURN.replace(TURN.get().wrapping_add(1));
+        readers().nth(turn.checked_rem(readers().count())?)
     }
 
     /// The endpoint for a key whose owner is unreachable: another of its replicas, if there is one.
@@ -170,7 +214,19 @@ mod tests {
         let parameters = RingParameters { replicas, ..RingParameters::default() };
         let nodes = [("a", 1), ("b", 2), ("c", 3)];
         let laid = |(id, port)| LaidNode::at(id, 1, address(port));
-        Layout { parameters, nodes: nodes.into_iter().map(laid).collect() }
+        Layout { parameters, nodes: nodes.into_iter().map(laid).collect(), hot_keys: Vec::new() }
+    }
+
+    #[test]
+    fn reads_of_a_hot_key_take_turns_and_nothing_else_does() {
+        let point = Routes::new(three(1)).unwrap().ring.unwrap().point_of(b"hot").0;
+        let hot_keys = vec![HotRoute { point, readers: 2 }];
+        let routes = Routes::new(Layout { hot_keys, ..three(1) }).unwrap();
+        let asked = |key: &[u8]| [(); 4].map(|()| routes.endpoint_for_read(key));
+        let [first, second, third, fourth] = asked(b"hot");
+        assert!(first != second && (first, second) == (third, fourth));
+        assert!([first, second].contains(&routes.endpoint(b"hot")));
+        assert_eq!(asked(b"cold"), [routes.endpoint(b"cold"); 4]);
     }
 
     #[test]
@@ -206,7 +262,7 @@ mod tests {
     #[test]
     fn cores_of_a_node_are_endpoints_of_their_own() {
         let endpoints = (0..4).map(|core| address(100 + core)).collect();
-        let node = LaidNode { id: "".into(), weight: 1, endpoints, hash_seed: 7 };
+        let node = LaidNode { endpoints, hash_seed: 7, ..LaidNode::at("", 1, address(1)) };
         let layout = Layout { nodes: vec![node], ..Layout::one(address(1)) };
         let routes = Routes::new(layout).unwrap();
         for key in [&b"a"[..], b"b", b"c", b"d"] {

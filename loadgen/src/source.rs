@@ -234,12 +234,13 @@ impl RequestSource {
 #[inline]
 pub(crate) fn endpoint_of(workload: &Workload, routes: &Routes, (command, key): Draft) -> usize {
     let mut spelled = [0; KEY_BYTES_MAX];
-    routes.endpoint(match command {
+    match command {
         WorkloadCommand::Incr | WorkloadCommand::Create => {
-            workload.keys.spell_counter(key, &mut spelled)
+            routes.endpoint(workload.keys.spell_counter(key, &mut spelled))
         }
-        _ => workload.keys.spell(key, &mut spelled),
-    })
+        WorkloadCommand::Get => routes.endpoint_for_read(workload.keys.spell(key, &mut spelled)),
+        _ => routes.endpoint(workload.keys.spell(key, &mut spelled)),
+    }
 }
 
 #[cfg(test)]
