@@ -23,6 +23,8 @@ pub enum SteeringCommand {
     Drain,
     /// Take it off the roster although it has not been dead for long.
     Forget,
+    /// Make it the first replica of all its keys, until it is restarted or another one is promoted.
+    Promote,
     /// Give it this weight on the ring until it is restarted.
     Reweight(u32),
     /// Take a round of the rotation to the key with this fingerprint.
@@ -46,6 +48,7 @@ impl SteeringRequest {
         let (name, argument) = match self.command {
             SteeringCommand::Drain => ("drain", None),
             SteeringCommand::Forget => ("forget", None),
+            SteeringCommand::Promote => ("promote", None),
             SteeringCommand::Reweight(weight) => ("reweight", Some(format!("weight={weight}"))),
             SteeringCommand::RotateKey(round, key) => {
                 (name_of(round), Some(format!("key={key:016x}")))
@@ -74,6 +77,7 @@ impl SteeringRequest {
         let command = match (name, weight, key) {
             ("drain", None, None) => SteeringCommand::Drain,
             ("forget", None, None) => SteeringCommand::Forget,
+            ("promote", None, None) => SteeringCommand::Promote,
             ("reweight", Some(weight), None) => SteeringCommand::Reweight(weight),
             (_, None, Some(key)) => {
                 let round = RotationRound::ALL.into_iter().find(|&round| name_of(round) == name)?;

@@ -52,7 +52,12 @@ pub fn resolve(settings: &Settings) -> Result<Option<ClusterConfig>, CliError> {
         hot_key_threshold => hot_keys.threshold;
         hot_key_memory => hot_keys.cache_bytes_max;
         hot_key_age => hot_keys.cache_age_max;
+        hot_key_lease => hot_keys.lease;
     }
+    cluster.hot_keys.replicas = settings.hot_key_replicas.unwrap_or(cluster.hot_keys.replicas);
+    cluster.zone = settings.zone.clone().unwrap_or_default();
+    cluster.stale_reads = settings.stale_reads.unwrap_or(false);
+    cluster.tombstone_bytes_max = settings.tombstone_memory.as_ref().map(|size| size.0);
     if let Some(name) = &settings.cluster_name {
         cluster.name = name.clone();
     }
@@ -99,6 +104,8 @@ fn given(settings: &Settings) -> Option<&'static str> {
         leave_timeout "--leave-timeout"
         hot_key_window "--hot-key-window" hot_key_threshold "--hot-key-threshold"
         hot_key_memory "--hot-key-memory" hot_key_age "--hot-key-age"
+        hot_key_lease "--hot-key-lease" hot_key_replicas "--hot-key-replicas"
+        zone "--zone" stale_reads "--stale-reads" tombstone_memory "--tombstone-memory"
     }
 }
 

@@ -134,6 +134,11 @@ mod tests {
             hot-key-threshold = 50
             hot-key-memory = "1MiB"
             hot-key-age = "500ms"
+            hot-key-lease = "20ms"
+            hot-key-replicas = 2
+            zone = "east"
+            stale-reads = true
+            tombstone-memory = "4MiB"
             databases = 4
             log = "warn"
             verbose = 1

@@ -25,8 +25,7 @@ mod steering;
 mod watching;
 
 /// The commands as a hint for who has given none of them.
-pub const COMMANDS: &str =
-    "use status, ring, distribution, hotkeys, watch, drain, forget, reweight or rotate-key";
+pub const COMMANDS: &str = "use status, ring, distribution, hotkeys, watch, drain, forget, promote, reweight or rotate-key";
 
 /// The subcommands of `ringlane cluster`.
 #[derive(Debug, Subcommand)]
@@ -57,6 +56,8 @@ pub enum Inquiry {
     Drain(steering::NodeOrder),
     /// Take a dead node off the roster now, rather than after --forget-after
     Forget(steering::NodeOrder),
+    /// Make a node the first replica of all its keys, until it is restarted or another is promoted
+    Promote(steering::NodeOrder),
     /// Change a node's share of the keys until it is restarted
     Reweight {
         #[command(flatten)]
@@ -107,6 +108,7 @@ pub fn inquire(inquiry: Inquiry) -> Result<String, CliError> {
         Inquiry::Watch { target, every } => watching::watch(&target, every.0),
         Inquiry::Drain(order) => steering::drain(&order),
         Inquiry::Forget(order) => steering::forget(&order),
+        Inquiry::Promote(order) => steering::promote(&order),
         Inquiry::Reweight { order, weight } => steering::reweight(&order, weight),
         Inquiry::RotateKey(rotation) => rotation::rotate(&rotation),
         Inquiry::Ring { target, keys } => Cluster::ask(target.port())?.places(&keys, target.json),
@@ -180,9 +182,11 @@ impl Cluster {
             let _ = writeln!(text, "no cluster yet: {}\n", figure("awaits"));
         }
         let widest = self.members.keys().map(String::len).max().unwrap_or(0).max(4);
+        let has_zones = self.members.values().any(|member| member.contains_key("zone"));
+        let last = if has_zones { "breaker    zone" } else { "breaker" };
         let _ = writeln!(
             text,
-            "{:widest$}  {:7}  {:21}  {:>6}  {:>6}  {:>7}  breaker",
+            "{:widest$}  {:7}  {:21}  {:>6}  {:>6}  {:>7}  {last}",
             "node", "state", "address", "weight", "share", "settled"
         );
         for (id, member) in &self.members {
@@ -193,12 +197,13 @@ impl Cluster {
                 ("none", _) => ("outside", "-"),
                 (_, state) => (state, of("weight")),
             };
+            let (breaker, zone) = (of("breaker"), of("zone"));
+            let last = if has_zones { format!("{breaker:9}  {zone}") } else { breaker.into() };
             let _ = writeln!(
                 text,
-                "{id:widest$}  {state:7}  {:21}  {weight:>6}  {share:>5.1}%  {:>7}  {}",
+                "{id:widest$}  {state:7}  {:21}  {weight:>6}  {share:>5.1}%  {:>7}  {last}",
                 of("address"),
                 of("settled"),
-                of("breaker")
             );
         }
         text
@@ -233,7 +238,9 @@ impl Cluster {
         };
         let seated = self.members.iter().filter_map(|(id, member)| {
             let weight = number(member.get("weight")?);
-            (weight > 0).then(|| RingNode { id: id.as_str().into(), weight })
+            let zone = member.get("zone").map_or("", String::as_str).into();
+            let rank = member.get("rank").and_then(|rank| rank.parse().ok()).unwrap_or(0);
+            (weight > 0).then(|| RingNode { zone, rank, ..RingNode::new(id.as_str(), weight) })
         });
         Ring::new(u64::from(number(self.figure("epoch"))), parameters, seated)
             .map_err(|error| trouble(error.to_string()))

@@ -56,10 +56,10 @@ pub struct Settings {
     #[arg(long, value_name = "PORT", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub redis_port: Option<Port>,
-    /// Show Redis' cluster mode at the Redis port: clients such as RedisCluster choose nodes by slots
+    /// Enable Redis Cluster mode on the Redis port, for clients that choose nodes by slots
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = NETWORK)]
     pub redis_cluster: Option<bool>,
-    /// First of one extra port per core; each reaches only its own core
+    /// Base port for per-core ports: core i listens on base + i
     #[arg(long, value_name = "BASE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub shard_ports: Option<Port>,
@@ -98,7 +98,7 @@ pub struct Settings {
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub address_memory: Option<MemorySize>,
-    /// Memory for connection buffers [default: 64MiB, or 4MiB per core]
+    /// Memory for connection buffers [default: 64MiB or 4MiB per core, whichever is more]
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub connection_memory: Option<MemorySize>,
@@ -106,7 +106,7 @@ pub struct Settings {
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub subscriber_queue: Option<MemorySize>,
-    /// Memory for keys that clients keep the values of, to tell them of changes [default: 64MiB]
+    /// Memory for tracking keys cached by clients [default: 64MiB]
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub tracking_memory: Option<MemorySize>,
@@ -114,14 +114,14 @@ pub struct Settings {
     #[arg(long, value_name = "SECS", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub idle_timeout: Option<Seconds>,
-    /// Let in only users of this file: lines of user:password, or rights in a .toml [default: everybody]
+    /// Require login as a user in this file: lines of user:password, or rights in a .toml [default: none]
     #[arg(short = 'Y', long, value_name = "FILE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub auth_file: Option<UsersFile>,
-    /// Listen beyond loopback although clients need neither a password nor a certificate
+    /// Allow unauthenticated clients on non-loopback addresses
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = NETWORK)]
     pub allow_anonymous: Option<bool>,
-    /// Serve /health, /metrics and /stats over HTTP
+    /// Serve /health, /metrics and /stats over HTTP, and accept `ringlane cluster` commands
     #[arg(long, value_name = "ADDR:PORT", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub admin: Option<SocketAddress>,
@@ -136,7 +136,7 @@ pub struct Settings {
     /// Require TLS on the admin port
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = TLS)]
     pub admin_tls: Option<bool>,
-    /// PEM file with the certificate chain; of several, comma-separated, clients choose by name
+    /// PEM certificate chains, comma-separated, selected by SNI
     #[arg(long, value_name = "FILE", value_delimiter = ',', help_heading = TLS)]
     #[serde(deserialize_with = "list")]
     pub tls_cert: Option<Vec<PathBuf>>,
@@ -144,7 +144,7 @@ pub struct Settings {
     #[arg(long, value_name = "FILE", value_delimiter = ',', help_heading = TLS)]
     #[serde(deserialize_with = "list")]
     pub tls_key: Option<Vec<PathBuf>>,
-    /// PEM file with the authorities that issue certificates of clients
+    /// PEM file with CA certificates for verifying clients
     #[arg(long, value_name = "FILE", help_heading = TLS)]
     pub tls_ca: Option<PathBuf>,
     /// PEM file with a revocation list of each authority
@@ -154,7 +154,7 @@ pub struct Settings {
     #[arg(long, value_name = "MODE", help_heading = TLS)]
     #[serde(deserialize_with = "text")]
     pub tls_client_auth: Option<ClientAuthMode>,
-    /// Log in the user whom a client's certificate names in this field: cn or san [default: nobody]
+    /// Field of a client certificate that holds the user name: cn or san [default: none]
     #[arg(long, value_name = "FIELD", help_heading = TLS)]
     #[serde(deserialize_with = "text")]
     pub tls_user: Option<UserFieldName>,
@@ -178,12 +178,12 @@ pub struct Settings {
     #[arg(long, value_name = "MICROS", help_heading = CORES)]
     #[serde(deserialize_with = "text")]
     pub busy_poll: Option<Micros>,
-    /// Longest wait for further requests, to answer them together [default: 0]
+    /// Maximum delay for batching requests on a core without cross-core traffic; 0 disables it [default: 0]
     #[arg(long, value_name = "MICROS", help_heading = CORES)]
     #[serde(deserialize_with = "text")]
     pub gather: Option<Micros>,
 
-    /// Memory for items: 64MiB, 1GiB, or a number of MiB [default: 1GiB, or a quarter of RAM]
+    /// Memory for items: 64MiB, 1GiB, or a number of MiB [default: 1GiB or a quarter of RAM, whichever is less]
     #[arg(short = 'm', long, alias = "memory-limit", value_name = "SIZE", help_heading = ITEMS)]
     #[serde(deserialize_with = "text")]
     pub memory: Option<MemorySize>,
@@ -224,7 +224,7 @@ pub struct Settings {
     #[arg(short = 'X', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = CLIENTS)]
     pub disable_dumping: Option<bool>,
 
-    /// Tell subscribers of changed keys as Redis does, with its letters, such as KEA [default: none]
+    /// Keyspace notifications, as Redis flags such as KEA [default: none]
     #[arg(long, value_name = "LETTERS", help_heading = CLIENTS)]
     #[serde(deserialize_with = "text")]
     pub notify_keyspace_events: Option<EventLetters>,
@@ -293,6 +293,16 @@ pub struct Settings {
     #[arg(long, value_name = "COUNT", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub weight: Option<PositiveNumber>,
+    /// Failure domain of this node, such as a rack; replicas are spread over zones [default: none]
+    #[arg(long, value_name = "NAME", help_heading = CLUSTER)]
+    pub zone: Option<String>,
+    /// Answer reads from one replica when no quorum can be reached
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = CLUSTER)]
+    pub stale_reads: Option<bool>,
+    /// Memory for remembering deletions, besides that for items [default: 1/32 of that]
+    #[arg(long, value_name = "SIZE", help_heading = CLUSTER)]
+    #[serde(deserialize_with = "text")]
+    pub tombstone_memory: Option<MemorySize>,
     /// Interval between probes of a member [default: 1s]
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
@@ -301,7 +311,7 @@ pub struct Settings {
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub dead_after: Option<UnitDuration>,
-    /// Make the copies of a dead member again on others after this long; 0 for never [default: 1m]
+    /// Re-replicate a dead member's items after this long; 0 for never [default: 1m]
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub replace_after: Option<UnitDuration>,
@@ -309,7 +319,7 @@ pub struct Settings {
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub forget_after: Option<UnitDuration>,
-    /// Longest wait of a request for other nodes [default: 5s]
+    /// Timeout for requests to other nodes [default: 5s]
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub operation_timeout: Option<UnitDuration>,
@@ -353,10 +363,17 @@ pub struct Settings {
     #[arg(long, value_name = "SIZE", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub hot_key_memory: Option<MemorySize>,
-    /// Longest use of a cached copy, at most 1s; 0 disables them [default: 1s]
+    /// Maximum age of a cached copy, at most 1s; 0 disables them [default: 1s]
     #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub hot_key_age: Option<UnitDuration>,
+    /// Duration of read leases on hot keys in strict clusters, at most 1s; 0 disables them [default: 40ms]
+    #[arg(long, value_name = "DURATION", help_heading = CLUSTER)]
+    #[serde(deserialize_with = "text")]
+    pub hot_key_lease: Option<UnitDuration>,
+    /// Extra nodes over which smart clients spread the reads of a hot key, 0 to 64 [default: 3]
+    #[arg(long, value_name = "COUNT", help_heading = CLUSTER)]
+    pub hot_key_replicas: Option<u32>,
 
     /// Log level: off, error, warn, info, debug or trace [default: info]
     #[arg(long, value_name = "LEVEL", help_heading = LOG)]

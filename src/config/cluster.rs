@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::node_address::NodeAddress;
 use super::{Config, ConfigError, MIB, require};
-use ringlane_cluster::coordinator::CoordinatorSettings;
+use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSettings};
 use ringlane_cluster::hints::HintSettings;
 use ringlane_cluster::hot_keys::HotKeySettings;
 use ringlane_cluster::keys::AuthKey;
@@ -22,7 +22,7 @@ use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, POINTS_PER_WEIGHT, REPLICAS_MAX, RingHash, RingParameters,
-    WEIGHT_MAX,
+    WEIGHT_MAX, ZONE_BYTES_MAX,
 };
 
 /// Default name of a cluster.
@@ -43,6 +43,11 @@ pub const LINK_QUEUE_BYTES_MIN: u64 = 64 << 10;
 pub const LINK_QUEUE_BYTES_MAX: u64 = 1 << 30;
 /// Longest age of a cached copy of a hot key.
 pub const HOT_KEY_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Most extra readers of a hot key.
+const HOT_KEY_REPLICAS_MAX: u32 = 64;
+/// Tombstones get this part of the memory for items, on top of it, unless they are given their own.
+const TOMBSTONE_SHARE: u64 = 32;
 
 impl Config {
     /// The client address that this node announces: the one at which other nodes reach it if it
@@ -85,6 +90,8 @@ pub struct ClusterConfig {
     pub node_id: String,
     /// This node's share of the keys relative to other nodes, 1 to 100.
     pub weight: u32,
+    /// What this node may fail together with, up to 32 bytes; empty for nothing. Replicas are spread over zones.
+    pub zone: String,
     /// Address for gossip (UDP) and connections (TCP) from other nodes.
     pub listen: SocketAddr,
     /// Address announced to other nodes; it may differ from `listen`. The node waits for a name that
@@ -107,6 +114,10 @@ pub struct ClusterConfig {
     pub points_per_weight: u32,
     /// Number of replicas, write and read quorum. The same on all nodes.
     pub replication: Replication,
+    /// Whether reads that name no consistency take a stale value when they find no quorum.
+    pub stale_reads: bool,
+    /// Bytes for tombstones, all cores together; `None` for a share of the memory for items.
+    pub tombstone_bytes_max: Option<u64>,
     /// Interval between probes of a member.
     pub probe_period: Duration,
     /// An unresponsive member is dead after this, at least two probe periods.
@@ -159,6 +170,10 @@ pub struct HotKeyConfig {
     pub cache_bytes_max: u64,
     /// Longest use of a copy; zero disables caching.
     pub cache_age_max: Duration,
+    /// Duration of a read lease, which takes the place of a copy in a strict cluster; zero disables them.
+    pub lease: Duration,
+    /// Nodes besides its replicas to which clients are told to send the reads of a key that stays hot.
+    pub replicas: u32,
 }
 
 impl Default for HotKeyConfig {
@@ -168,6 +183,8 @@ impl Default for HotKeyConfig {
             threshold: 1000,
             cache_bytes_max: 4 * MIB,
             cache_age_max: HOT_KEY_AGE_MAX,
+            lease: LeaseSettings::default().duration,
+            replicas: 3,
         }
     }
 }
@@ -180,6 +197,9 @@ impl ClusterConfig {
             name: CLUSTER_NAME.into(),
             node_id: listen.to_string(),
             weight: 1,
+            zone: String::new(),
+            stale_reads: false,
+            tombstone_bytes_max: None,
             listen,
             advertise: listen.into(),
             join: Vec::new(),
@@ -242,6 +262,17 @@ impl ClusterConfig {
         RetentionTimes { operation, hint, drift, tombstone: hint + operation + 4 * drift }
     }
 
+    /// Bytes for the tombstones of one of `core_count` cores, on a node with `memory_bytes` for items.
+    pub fn core_tombstone_bytes(&self, memory_bytes: u64, core_count: usize) -> u64 {
+        self.tombstone_bytes_max.unwrap_or(memory_bytes / TOMBSTONE_SHARE) / core_count as u64
+    }
+
+    /// Over how many nodes clients may spread the reads of a hot key; `None` where they could see a stale value.
+    pub fn hot_key_readers(&self) -> Option<u8> {
+        let is_safe = self.replication.is_strict() && !self.hot_keys.lease.is_zero();
+        is_safe.then(|| self.replication.replicas() + self.hot_keys.replicas as u8)
+    }
+
     /// Settings of the coordinator of one of `core_count` cores.
     pub fn coordinator(
         &self,
@@ -263,6 +294,8 @@ impl ClusterConfig {
                 cache_bytes_max: (self.hot_keys.cache_bytes_max / cores) as usize,
                 cache_age_max: self.hot_keys.cache_age_max,
             },
+            leases: LeaseSettings { duration: self.hot_keys.lease, ..LeaseSettings::default() },
+            stale_reads: self.stale_reads,
             forget_after: self.forget_after,
             operation_bytes_max: (self.operation_bytes_max / cores) as usize,
             fill_bytes_per_second: (self.rebalance_bytes_per_second / cores).max(1),
@@ -355,6 +388,7 @@ impl ClusterConfig {
         })?;
         self.check_members()?;
         self.check_spans()?;
+        self.check_placement()?;
         let queue = self.link_queue_bytes_max;
         require((LINK_QUEUE_BYTES_MIN..=LINK_QUEUE_BYTES_MAX).contains(&queue), || {
             format!("a link queue of {queue} bytes is not possible: use 64KiB to 1GiB")
@@ -368,6 +402,19 @@ impl ClusterConfig {
         })?;
         require(self.rebalance_bytes_per_second >= MIB, || {
             "rebalancing below 1MiB per second might never finish: use 1MiB or more".into()
+        })
+    }
+
+    fn check_placement(&self) -> Result<(), ConfigError> {
+        let zone = &self.zone;
+        require(zone.is_empty() || (is_node_id(zone) && zone.len() <= ZONE_BYTES_MAX), || {
+            format!("{zone:?} is not a zone: use 1 to {ZONE_BYTES_MAX} bytes without spaces")
+        })?;
+        let replicas = self.hot_keys.replicas;
+        require(replicas <= HOT_KEY_REPLICAS_MAX, || {
+            format!(
+                "{replicas} replicas of a hot key are not possible: use 0 to {HOT_KEY_REPLICAS_MAX}"
+            )
         })
     }
 
@@ -406,6 +453,7 @@ impl ClusterConfig {
         within(self.probe_period, PROBE_PERIOD_RANGE, "a probe period")?;
         within(self.operation_timeout, OPERATION_TIMEOUT_RANGE, "an operation timeout")?;
         within(self.leave_timeout, (Duration::ZERO, LEAVE_TIMEOUT_MAX), "a leave timeout")?;
+        within(self.hot_keys.lease, (Duration::ZERO, LEASE_MAX), "a lease")?;
         require(self.dead_after >= self.probe_period * 2, || {
             format!(
                 "--dead-after {} is too short for probes every {:?}: allow at least two probes",
@@ -447,141 +495,4 @@ fn shown(span: Duration) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::Config;
-
-    fn address(text: &str) -> SocketAddr {
-        text.parse().expect("an address")
-    }
-
-    fn node() -> ClusterConfig {
-        ClusterConfig::new(address("127.0.0.2:7000"))
-    }
-
-    fn complaint(cluster: ClusterConfig) -> String {
-        let config = Config { cluster: Some(cluster), ..Config::tiny() };
-        config.check().expect_err("must be refused").to_string()
-    }
-
-    #[test]
-    fn the_defaults_are_a_valid_single_member() {
-        let config = Config { cluster: Some(node()), ..Config::tiny() };
-        assert_eq!(config.check(), Ok(()));
-        let membership = node().membership();
-        assert_eq!((membership.missed_max, membership.listed), (3, None));
-        assert!(membership.join.is_empty());
-    }
-
-    #[test]
-    fn beyond_loopback_a_key_is_needed_or_its_lack_confessed() {
-        for far in ["10.0.0.1:7000", "[::]:7000", "[2001:db8::1]:7000", "[::ffff:10.0.0.1]:7000"] {
-            let mut open = ClusterConfig::new(address(far));
-            open.advertise = address("10.0.0.1:7000").into();
-            let sentence = complaint(open.clone());
-            assert!(sentence.contains("--cluster-key-file FILE, or --cluster-insecure"));
-            let keyed =
-                ClusterConfig { key: Some(AuthKey::from_file_contents(b"k")), ..open.clone() };
-            assert_eq!(keyed.check(), Ok(()));
-            assert_eq!(ClusterConfig { insecure: true, ..open }.check(), Ok(()));
-        }
-        for near in ["127.0.0.1:7000", "127.9.9.9:7000", "[::1]:7000", "[::ffff:127.0.0.1]:7000"] {
-            assert_eq!(ClusterConfig::new(address(near)).check(), Ok(()), "{near}");
-        }
-    }
-
-    #[test]
-    fn quorums_lie_between_one_and_the_replicas() {
-        let refused = |n, w, r| ClusterConfig::replication(n, w, r).expect_err("refused").0;
-        assert!(ClusterConfig::replication(3, 2, 2).is_ok());
-        assert!(refused(3, 4, 1).contains("write quorum of 4"));
-        assert!(refused(3, 1, 4).contains("read quorum of 4"));
-        assert!(refused(3, 0, 1).contains("write quorum of 0"));
-        assert!(refused(9, 1, 1).contains("9 replicas"));
-    }
-
-    #[test]
-    fn an_address_that_nobody_can_reach_must_be_replaced() {
-        let everywhere = ClusterConfig::new(address("0.0.0.0:7000"));
-        assert!(complaint(everywhere.clone()).contains("--cluster-advertise"));
-        for found in ["10.0.0.1:7000", "ringlane-0.ringlane:7000"] {
-            let advertise = found.parse().expect("an address or a name");
-            let told = ClusterConfig { advertise, insecure: true, ..everywhere.clone() };
-            assert_eq!(told.check(), Ok(()), "{found}");
-        }
-    }
-
-    #[test]
-    fn clients_are_sent_where_other_nodes_reach_this_one_if_it_listens_there() {
-        let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
-        let end = |listen: &[&str], advertise: Option<&str>| {
-            let listen = listen.iter().map(|text| ip(text)).collect();
-            let advertise = advertise.map(|text| SocketAddr::new(ip(text), 7000).into());
-            let cluster = advertise.map(|advertise| ClusterConfig { advertise, ..node() });
-            Config { listen, cluster, shard_ports: Some(300), ..Config::tiny() }.client_endpoint()
-        };
-        let found = |listen: &[&str], advertise| end(listen, advertise).ip.map(|ip| ip.to_string());
-        let far = Some("10.0.0.1");
-        assert_eq!(found(&["127.0.0.1", "10.0.0.1"], far).as_deref(), far);
-        assert_eq!(found(&["127.0.0.1", "0.0.0.0"], far).as_deref(), far);
-        assert_eq!(found(&["::"], far).as_deref(), far);
-        assert_eq!(found(&["0.0.0.0"], Some("fd00::1")), None, "no IPv6 there");
-        assert_eq!(found(&["127.0.0.1"], far).as_deref(), Some("127.0.0.1"));
-        assert_eq!(found(&["0.0.0.0", "127.0.0.1"], None).as_deref(), Some("127.0.0.1"));
-        assert_eq!(found(&["0.0.0.0"], None), None);
-        assert_eq!(end(&["0.0.0.0"], None).shard_ports, Some(300));
-        assert_eq!(end(&[], far), ClientEndpoint::default());
-    }
-
-    #[test]
-    fn a_static_list_names_this_node_and_nobody_twice() {
-        let member = |id: &str, at: &str| {
-            let address = at.parse().expect("an address or a name");
-            ListedMember { id: id.into(), address }
-        };
-        let (a, b) = (member("a", "127.0.0.2:7000"), member("b", "127.0.0.3:7000"));
-        let list = |id: &str, members: Vec<ListedMember>| ClusterConfig {
-            node_id: id.into(),
-            members: Some(members),
-            ..node()
-        };
-        let valid = list("a", vec![a.clone(), b.clone()]);
-        assert_eq!(valid.check(), Ok(()));
-        // Including itself: the first node of all founds the cluster.
-        let addresses = [a.address.ip(), b.address.ip()].map(|found| found.expect("no name"));
-        assert_eq!(valid.membership().join, addresses);
-        let named = list("a", vec![a.clone(), member("c", "c.ringlane:7000")]);
-        assert_eq!((named.check(), named.membership().join.len()), (Ok(()), 1));
-        assert_eq!(named.join_names(), ["c.ringlane:7000"]);
-        assert!(complaint(list("c", vec![a.clone(), b.clone()])).contains("this node, c"));
-        assert!(complaint(list("a", vec![a.clone(), b, a])).contains("listed twice"));
-    }
-
-    #[test]
-    fn spans_must_leave_room_for_each_other() {
-        let second = Duration::from_secs(1);
-        assert!(complaint(ClusterConfig { dead_after: second, ..node() }).contains("two probes"));
-        let forgetful = ClusterConfig { forget_after: second, ..node() };
-        assert!(complaint(forgetful).contains("--forget-after"));
-        let lasting = ClusterConfig { leave_timeout: LEAVE_TIMEOUT_MAX * 2, ..node() };
-        assert!(complaint(lasting).contains("leave timeout"));
-        let hasty = ClusterConfig { probe_period: Duration::from_millis(1), ..node() };
-        assert!(complaint(hasty).contains("probe period of 1ms"));
-    }
-
-    #[test]
-    fn the_cluster_port_is_not_also_one_for_clients() {
-        let cluster = ClusterConfig::new(address("127.0.0.1:11211"));
-        assert!(complaint(cluster).contains("11211"));
-    }
-
-    #[test]
-    fn ids_can_stand_in_lists() {
-        for id in ["a", "127.0.0.2:7000", "größe"] {
-            assert!(is_node_id(id), "{id}");
-        }
-        for id in ["", "a b", "a=b", "a,b", "a\n", &"x".repeat(65)] {
-            assert!(!is_node_id(id), "{id}");
-        }
-    }
-}
+mod tests;

@@ -26,6 +26,7 @@ use notifications::Notifications;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, ShardConfig};
 use ringlane_types::key::Database;
+use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
 use size::Size;
 use tls::TlsConfig;
@@ -337,7 +338,14 @@ impl Config {
 
     /// The limits of the protocol decoders.
     pub fn limits(&self) -> Limits {
+        let replication =
+            self.cluster.as_ref().map(|cluster| cluster.replication).unwrap_or_default();
+        let quorums = std::array::from_fn(|code| {
+            let consistency = Consistency::from_code(code as u8).expect("codes count from 0");
+            (replication.reads_for(consistency), replication.writes_for(consistency))
+        });
         Limits {
+            quorums,
             item_bytes_max: self.item_bytes_max,
             line_bytes_max: self.queues.line_bytes_max as usize,
             multiget_line_bytes_max: self.queues.multiget_line_bytes_max as usize,

@@ -230,7 +230,7 @@ impl Admin {
         let members = members.as_deref().cloned().unwrap_or_default();
         let cluster = self.node.config.cluster.as_ref();
         let cluster = cluster.map(|cluster| (&members, cluster.replication));
-        let (status, body) = health::report(self.node.is_leaving(), cluster);
+        let (status, body) = health::report(self.node.is_leaving(), cluster, self.node.clock.now());
         let body = if in_detail { body } else { status.page() };
         let status = match status {
             NodeStatus::Ok => HttpStatus::Ok,

@@ -339,7 +339,7 @@ pub enum CoreCommand {
 }
 
 /// A message from a core to the control executor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoreEvent {
     /// A link of this core is gone.
     Lost {
@@ -355,6 +355,12 @@ pub enum CoreEvent {
         /// The epoch.
         epoch: u64,
     },
+    /// Its clients ask very often for the key at this point.
+    Hot(ringlane_ring::Point),
+    /// What the clients of this core ask for most.
+    Asked(u16, ringlane_cluster::governor::KeyRates),
+    /// Its tombstones that arrived before this may be missing.
+    TombstonesLost(Instant),
     /// A client flushes everything up to this, on all nodes.
     Flush(Flushed),
 }

@@ -15,6 +15,7 @@ use std::mem;
 use std::net::Shutdown;
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use crate::server::clock::Clock;
 use crate::server::net_ring::{NetEvent, NetRing, SendBuffer, SendOutcome, Token, loans};
 use crate::stats::LinkCounters;
 use ringlane_cluster::flow::{Arrivals, Class, Gathering, Sending};
@@ -72,6 +73,8 @@ pub(super) struct LostLink {
 #[derive(Debug)]
 pub(super) struct LinkTable {
     settings: LinkSettings,
+    /// For those who cannot go by the time of the turn.
+    clock: Clock,
     slots: Vec<Slot>,
     free: Vec<u32>,
     by_peer: HashMap<Peer, u32, ahash::RandomState>,
@@ -126,8 +129,9 @@ struct Link {
 
 impl LinkTable {
     /// Creates an empty set of links.
-    pub(super) fn new(settings: LinkSettings) -> Self {
+    pub(super) fn new(settings: LinkSettings, clock: Clock) -> Self {
         Self {
+            clock,
             settings,
             slots: Vec::new(),
             free: Vec::new(),
@@ -296,7 +300,7 @@ impl LinkTable {
         takes
     }
 
-    /// Other nodes may hand on requests of so many bytes now, for this core to coordinate.
+    /// Other nodes may hand on requests of this many bytes now, for this core to coordinate.
     pub(super) fn set_forward_room(&mut self, bytes: usize) {
         let refused = self.arrivals.refuses_forwards();
         self.arrivals.set_forward_room(bytes);

@@ -311,7 +311,9 @@ async fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>
         let settings = cluster.coordinator(core, config.core_count(), hash_secret);
         let me = NodeKey::of(&cluster.node_id);
         let coordinator = Coordinator::new(me, node.boot, settings);
-        engine.join_cluster(coordinator, &cluster.retention());
+        let tombstone_bytes =
+            cluster.core_tombstone_bytes(config.memory_bytes, config.core_count());
+        engine.join_cluster(coordinator, &cluster.retention(), tombstone_bytes);
     }
     process::prefer_huge_pages(engine.shard.memory_mut());
     let mut prefaulter = Prefaulter::new(engine.shard.memory_mut(), prefault_sender);

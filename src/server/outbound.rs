@@ -13,6 +13,7 @@ use ringlane_engine::{Outbox, Transaction};
 use ringlane_protocol::pipeline::Claim;
 use ringlane_types::channel::Publication;
 use ringlane_types::request::{Consistency, Request};
+use ringlane_types::time::Instant;
 
 /// The outgoing paths from this core to other cores and nodes.
 pub(super) struct Outbound<'w> {
@@ -46,6 +47,11 @@ impl PeerOutbox for Outbound<'_> {
     fn takes_long_answer(&mut self, to: Peer) -> bool {
         self.links.as_mut().is_none_or(|links| links.takes_long_answer(to))
     }
+
+    #[inline]
+    fn present_time(&self, now: Instant) -> Instant {
+        self.links.as_ref().map_or(now, |links| links.present_time(now))
+    }
 }
 
 /// Sends a connection's requests to other cores.
@@ -76,6 +82,11 @@ impl PeerOutbox for ConnectionOutbox<'_, '_> {
     #[inline]
     fn takes_long_answer(&mut self, to: Peer) -> bool {
         self.outbound.takes_long_answer(to)
+    }
+
+    #[inline]
+    fn present_time(&self, now: Instant) -> Instant {
+        self.outbound.present_time(now)
     }
 }
 

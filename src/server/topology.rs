@@ -5,11 +5,15 @@ use crate::config::{ClusterConfig, Config};
 use crate::stats::{ClusterView, RingNodeView};
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::membership::Health;
-use ringlane_protocol::compact::topology::{self, NodeState, RingFacts, Topology, TopologyNode};
+use ringlane_protocol::compact::topology::{
+    self, HotRoute, NodeState, RingFacts, Topology, TopologyNode,
+};
 
 const _: () =
     assert!(topology::NODES_MAX >= ringlane_ring::NODES_MAX, "all nodes fit into the answer");
 const _: () = assert!(topology::NODE_ID_BYTES_MAX >= ringlane_ring::NODE_ID_BYTES_MAX);
+
+const _: () = assert!(topology::ZONE_BYTES_MAX >= ringlane_ring::ZONE_BYTES_MAX);
 
 /// Passes the topology as seen by core `core` to `tell`.
 pub(super) fn tell(node: &Node, core: u16, hash_seed: u64, tell: impl FnOnce(&Topology<'_>)) {
@@ -38,7 +42,19 @@ fn itself(node: &Node, core_count: u16, hash_seed: u64) -> TopologyNode<'static>
     let ClientEndpoint { ip, port, shard_ports, .. } = config.client_endpoint();
     let boot = node.boot.0;
     let state = NodeState::Alive;
-    TopologyNode { id: "", state, weight: 1, boot, core_count, hash_seed, ip, port, shard_ports }
+    TopologyNode {
+        id: "",
+        state,
+        weight: 1,
+        boot,
+        core_count,
+        hash_seed,
+        ip,
+        port,
+        shard_ports,
+        zone: "",
+        rank: 0,
+    }
 }
 
 /// `alone` extended by the cluster as described by `members`.
@@ -47,7 +63,12 @@ fn clustered<'a>(
     members: Option<&'a ClusterView>,
     alone: Topology<'a>,
 ) -> Topology<'a> {
+    let hot_points = members.map_or(&[][..], |view| &view.hot_points);
+    let route = |point: &ringlane_ring::Point| {
+        Some(HotRoute { point: point.0, readers: config.hot_key_readers()? })
+    };
     Topology {
+        hot_keys: hot_points.iter().filter_map(route).collect(),
         ring: Some(RingFacts {
             points_per_weight: config.points_per_weight,
             replicas: config.replication.replicas(),
@@ -72,6 +93,8 @@ fn topology_node(ring_node: &RingNodeView) -> TopologyNode<'_> {
         state,
         weight: ring_node.weight as u16,
         boot: ring_node.boot.0,
+        zone: &ring_node.zone,
+        rank: ring_node.rank,
         ..TopologyNode::default()
     };
     let Some((facts, ClientEndpoint { ip, port, shard_ports, .. })) = ring_node.handshake_facts

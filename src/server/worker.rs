@@ -345,6 +345,7 @@ impl Worker {
         self.prefaulter.trim(core.engine.shard.untouched_mut(), core.now);
         if let Some(cluster) = &mut self.cluster {
             cluster.look_at_links(&mut self.core);
+            cluster.report_keys(&self.core, &mut self.mesh);
         }
         let CoreState { now, poll_policy, engine, .. } = &self.core;
         let shared_requests = engine.traffic.forwarded + engine.traffic.served;

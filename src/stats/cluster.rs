@@ -7,10 +7,11 @@ use std::time::Duration;
 use super::cluster_figures::{CoreClusterStats, FIGURES};
 use super::{CoreStats, Emit, Snapshot};
 use ringlane_cluster::breaker::BreakerState;
-use ringlane_cluster::governor::{Departure, MemberStatus};
+use ringlane_cluster::governor::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster::membership::Health;
+use ringlane_ring::Point;
 
 /// A node with points on the ring, and its client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,10 @@ pub struct RingNodeView {
     pub boot: Boot,
     /// Its share of the points relative to others.
     pub weight: u32,
+    /// Its zone; empty for none.
+    pub zone: Box<str>,
+    /// Above 0 if it was promoted.
+    pub rank: u64,
     /// Health of that start as seen from here; dead once another start has replaced it.
     pub health: Health,
     /// What it announced in the handshake; `None` before that.
@@ -47,6 +52,10 @@ pub struct ClusterView {
     pub shares: Vec<f64>,
     /// Those with points on the ring, by id.
     pub ring_nodes: Vec<RingNodeView>,
+    /// Where the keys are that are read very often, through any node.
+    pub hot_points: Vec<Point>,
+    /// The keys that clients ask for most, through all nodes together.
+    pub hot_keys: KeyRates,
     /// Why there is no cluster yet.
     pub awaits: Option<String>,
     /// Whether this node is leaving.
@@ -97,7 +106,15 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         emit(format_args!("member:{id}:share"), format_args!("{share:.4}"));
         emit(format_args!("member:{id}:epoch"), format_args!("{}", member.epoch));
         emit(format_args!("member:{id}:settled"), format_args!("{settled}"));
-        if let Some(clients) = clients(view, member) {
+        let is_it = |node: &&RingNodeView| node.id == member.id && node.boot == member.boot;
+        let ring_node = view.ring_nodes.iter().find(is_it);
+        if let Some(node) = ring_node.filter(|node| !node.zone.is_empty()) {
+            emit(format_args!("member:{id}:zone"), format_args!("{}", node.zone));
+        }
+        if let Some(node) = ring_node.filter(|node| node.rank > 0) {
+            emit(format_args!("member:{id}:rank"), format_args!("{}", node.rank));
+        }
+        if let Some(clients) = ring_node.and_then(|node| clients(node, member)) {
             emit(format_args!("member:{id}:clients"), format_args!("{clients}"));
         }
         if let Some(breaker) = breaker(snapshot.cores, member.key) {
@@ -110,9 +127,8 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
 }
 
 /// Where a member takes clients over TCP, as far as it has told.
-fn clients(view: &ClusterView, member: &MemberStatus) -> Option<SocketAddr> {
-    let is_it = |node: &&RingNodeView| node.id == member.id && node.boot == member.boot;
-    let (_, endpoint) = view.ring_nodes.iter().find(is_it)?.handshake_facts?;
+fn clients(node: &RingNodeView, member: &MemberStatus) -> Option<SocketAddr> {
+    let (_, endpoint) = node.handshake_facts?;
     let ip = endpoint.ip.unwrap_or(member.link.ip());
     (endpoint.port != 0).then_some(SocketAddr::new(ip, endpoint.port))
 }

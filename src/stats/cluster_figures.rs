@@ -34,6 +34,14 @@ pub struct CoreClusterStats {
     pub breaker_counters: BreakerCounters,
     /// Share of the ring that is still being transferred here, 0 to 1.
     pub arriving: f64,
+    /// Transfers of ranges from other nodes that are under way.
+    pub transfers: u64,
+    /// About how many bytes they have still to bring.
+    pub transfer_bytes_left: u64,
+    /// Tombstones.
+    pub tombstones: u64,
+    /// Tombstones dropped before their time.
+    pub tombstones_dropped: u64,
     /// Keys of other nodes that are hot here.
     pub hot_keys: Vec<HotKey>,
     /// States of the circuit breakers for other nodes.
@@ -67,7 +75,7 @@ pub struct LinkCounters {
 type Figure = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 
 /// All figures that add up over the cores, in the order of `stats cluster`.
-pub(super) const FIGURES: [Figure; 40] = [
+pub(super) const FIGURES: [Figure; 48] = [
     ("operations", Kind::Gauge, "Operations in flight.", |core| core.operations),
     ("coordinated", Kind::Counter, "Requests of own clients that needed other nodes.", |core| {
         core.counters.coordinated
@@ -80,6 +88,34 @@ pub(super) const FIGURES: [Figure; 40] = [
         Kind::Counter,
         "Reads for which another node was asked, too, because an answer was late.",
         |core| core.counters.hedged,
+    ),
+    ("leases", Kind::Counter, "Read leases of hot keys obtained or renewed.", |core| {
+        core.counters.leases
+    }),
+    ("leased_reads", Kind::Counter, "Reads answered under a lease.", |core| {
+        core.counters.leased_reads
+    }),
+    (
+        "leases_revoked",
+        Kind::Counter,
+        "Times that a write had to end the leases of its key.",
+        |core| core.counters.leases_revoked,
+    ),
+    ("stale_reads", Kind::Counter, "Reads answered without a quorum.", |core| {
+        core.counters.stale_reads
+    }),
+    ("tombstones", Kind::Gauge, "Deletions that are remembered.", |core| core.tombstones),
+    ("tombstones_dropped", Kind::Counter, "Deletions forgotten early, for lack of room.", |core| {
+        core.tombstones_dropped
+    }),
+    ("transfers", Kind::Gauge, "Transfers of ranges to this node, by core and source.", |core| {
+        core.transfers
+    }),
+    (
+        "transfer_bytes_left",
+        Kind::Gauge,
+        "Estimated bytes that those have still to bring.",
+        |core| core.transfer_bytes_left,
     ),
     ("served", Kind::Counter, "Requests coordinated for other nodes.", |core| core.counters.served),
     ("quorum_failures", Kind::Counter, "Requests that found too few replicas.", |core| {

@@ -1,5 +1,8 @@
 //! Whether a node should get requests, as JSON for load balancers and people:
-//! `{"status":"forming","reason":"...","members":[{"id":"a","state":"alive"}]}`.
+//! `{"status":"forming","reason":"...","members":[{"id":"a","state":"alive","last_check_ms":412,"failures":0}]}`.
+//!
+//! Members report to each other every second. `last_check_ms` is the age of the last report, and `failures` counts
+//! those that have not come since; both are absent for this node itself and for one that was never heard.
 
 use std::fmt::Write;
 
@@ -8,6 +11,7 @@ use super::json;
 use ringlane_cluster::governor::MemberStatus;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
+use ringlane_types::time::Instant;
 
 /// The state of a node. All but the first ask load balancers to look elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,7 @@ impl NodeStatus {
 pub fn report(
     is_stopping: bool,
     cluster: Option<(&ClusterView, Replication)>,
+    now: Instant,
 ) -> (NodeStatus, String) {
     let (status, reason) = judge(is_stopping, cluster);
     let mut text = format!("{{\"status\":\"{}\"", status.name());
@@ -54,7 +59,14 @@ pub fn report(
         for (number, member) in view.members.iter().enumerate() {
             text.push_str(if number == 0 { "{\"id\":" } else { ",{\"id\":" });
             json::string(&mut text, &member.id);
-            write!(text, ",\"state\":\"{}\"}}", health(member.health)).expect("it is a string");
+            write!(text, ",\"state\":\"{}\"", health(member.health)).expect("it is a string");
+            if let Some(age) = member.heard.map(|heard| now.since(heard)) {
+                // The view itself may be as old as a report.
+                let (millis, failures) = (age.as_millis(), age.as_secs().saturating_sub(1));
+                write!(text, ",\"last_check_ms\":{millis},\"failures\":{failures}")
+                    .expect("as above");
+            }
+            text.push('}');
         }
         text.push(']');
     }
@@ -104,11 +116,13 @@ mod tests {
             weight: Some(1),
             epoch: 3,
             settled: 3,
+            heard: None,
         }
     }
 
     #[test]
     fn a_node_is_healthy_when_it_can_answer() {
+        let now = Instant::from_millis(10_000);
         let strict = Replication::new(3, 2, 2).expect("valid");
         let members = vec![member("a", Health::Alive), member("b\"", Health::Suspect)];
         let mut view = ClusterView { epoch: 3, members, ..ClusterView::default() };
@@ -117,7 +131,7 @@ mod tests {
                 "[{{\"id\":\"a\",\"state\":\"alive\"}},{{\"id\":\"b\\\"\",\"state\":\"{state}\"}}]}}\n"
             )
         };
-        let page = |view: &ClusterView| report(false, Some((view, strict)));
+        let page = |view: &ClusterView| report(false, Some((view, strict)), now);
         let ok = format!("{{\"status\":\"ok\",\"members\":{}", listed("suspect"));
         assert_eq!(page(&view), (NodeStatus::Ok, ok));
         view.members[1].health = Health::Dead;
@@ -126,13 +140,15 @@ mod tests {
         assert_eq!(page(&view), (NodeStatus::NoQuorum, text));
         view.members[1] = MemberStatus { weight: None, ..member("b\"", Health::Alive) };
         assert_eq!(page(&view).0, NodeStatus::NoQuorum, "who is about to join holds no keys");
+        view.members[1].heard = Some(Instant::from_millis(5500));
+        assert!(page(&view).1.ends_with("\"last_check_ms\":4500,\"failures\":3}]}\n"));
         let forming =
             ClusterView { awaits: Some("waiting for b".into()), ..ClusterView::default() };
         let text = "{\"status\":\"forming\",\"reason\":\"waiting for b\",\"members\":[]}\n";
         assert_eq!(page(&forming), (NodeStatus::Forming, text.into()));
-        assert_eq!(report(false, None), (NodeStatus::Ok, "{\"status\":\"ok\"}\n".into()));
+        assert_eq!(report(false, None, now), (NodeStatus::Ok, "{\"status\":\"ok\"}\n".into()));
         assert_eq!(
-            report(true, None),
+            report(true, None, now),
             (NodeStatus::Draining, "{\"status\":\"draining\"}\n".into())
         );
     }

@@ -33,6 +33,7 @@ const SHOWN_MAX: usize = 64;
 
 /// Renders them, the hottest first: `hotkey:NUMBER:key`, url-encoded as in dumps, its database, the requests of a
 /// window, how many that is per second, and how many were answered from a copy. Of a long key it is the beginning.
+/// Those of the whole cluster follow as `cluster:hotkey:NUMBER:key`, with their database and rate.
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let window = settings(snapshot).window;
     for (number, (key, requests)) in list(snapshot).into_iter().take(SHOWN_MAX).enumerate() {
@@ -44,6 +45,16 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         let per_second = per_second(count, window);
         emit(format_args!("hotkey:{number}:per_second"), format_args!("{per_second:.1}"));
         emit(format_args!("hotkey:{number}:copied"), format_args!("{}", requests.copied));
+    }
+    let all = snapshot.cluster.map_or(&[][..], |view| &view.hot_keys);
+    for (number, (key, per_minute)) in all.iter().take(SHOWN_MAX).enumerate() {
+        let (database, per_second) = (key.database.number(), f64::from(*per_minute) / 60.0);
+        emit(
+            format_args!("cluster:hotkey:{number}:key"),
+            format_args!("{}", url_encoded(&key.bytes)),
+        );
+        emit(format_args!("cluster:hotkey:{number}:database"), format_args!("{database}"));
+        emit(format_args!("cluster:hotkey:{number}:per_second"), format_args!("{per_second:.1}"));
     }
 }
 

@@ -101,6 +101,17 @@ fn node(snapshot: &Snapshot<'_>, page: &mut Page) {
     page.single("hot_keys", Kind::Gauge, help, hot_keys);
     let help = "Requests per second for the hottest key.";
     page.single("hottest_key_requests_per_second", Kind::Gauge, help, format_args!("{hottest:.1}"));
+    if let Some(view) = snapshot.cluster {
+        let hottest =
+            view.hot_keys.first().map_or(0.0, |(_, per_minute)| f64::from(*per_minute) / 60.0);
+        let help = "Requests per second for the hottest key, through all nodes together.";
+        page.single(
+            "cluster_hottest_key_requests_per_second",
+            Kind::Gauge,
+            help,
+            format_args!("{hottest:.1}"),
+        );
+    }
     let user = Seconds(process.user);
     page.single("cpu_user_seconds", Kind::Counter, "CPU time in user mode.", user);
     let system = Seconds(process.system);

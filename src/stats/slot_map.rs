@@ -322,13 +322,15 @@ mod tests {
                         weight: 1,
                         health,
                         handshake_facts,
+                        rank: 0,
+                        zone: Default::default(),
                     }
                 })
                 .collect(),
             ..ClusterView::default()
         };
         let parameters = RingParameters { hash: RingHash::Slots, ..RingParameters::default() };
-        let nodes = nodes.iter().map(|(id, ..)| RingNode { id: (*id).into(), weight: 1 });
+        let nodes = nodes.iter().map(|(id, ..)| RingNode::new(*id, 1));
         (view, Ring::new(3, parameters, nodes).expect("a ring"))
     }
 
@@ -342,6 +344,7 @@ mod tests {
             weight: Some(1),
             epoch: 3,
             settled: 3,
+            heard: None,
         }
     }
 

@@ -277,6 +277,7 @@ fn with_cluster(look: impl FnOnce(&Snapshot<'_>)) {
         weight,
         epoch: 3,
         settled,
+        heard: None,
     };
     let members = vec![
         member("a\"", Health::Alive, Some(1), 3),

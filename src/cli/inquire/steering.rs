@@ -87,6 +87,10 @@ pub(super) fn forget(order: &NodeOrder) -> Result<String, CliError> {
     order.give(SteeringCommand::Forget)
 }
 
+pub(super) fn promote(order: &NodeOrder) -> Result<String, CliError> {
+    order.give(SteeringCommand::Promote)
+}
+
 pub(super) fn reweight(order: &NodeOrder, weight: u32) -> Result<String, CliError> {
     order.give(SteeringCommand::Reweight(weight))
 }
@@ -96,6 +100,9 @@ pub(super) fn drain(order: &NodeOrder) -> Result<String, CliError> {
     let node = &order.node;
     order.confirm(&format!("Drain {node}? Its process ends when others have its items."))?;
     let begun = Cluster::ask(order.port())?;
+    let items = order.port().stats("").unwrap_or_default();
+    let items = items.iter().find(|(name, _)| name == "curr_items");
+    let items = items.and_then(|(_, count)| count.parse().ok()).unwrap_or(0);
     show(&order.give(SteeringCommand::Drain)?);
     let is_terminal = io::stderr().is_terminal();
     loop {
@@ -110,17 +117,29 @@ pub(super) fn drain(order: &NodeOrder) -> Result<String, CliError> {
             return Ok(format!("{node} is drained: {progress}\n"));
         }
         if is_terminal {
-            show(&format!("\r\x1b[K{progress}"));
+            let copied =
+                number(&now, "handed_records").saturating_sub(number(&begun, "handed_records"));
+            show(&format!("\r\x1b[K{} {progress}", bar(copied, items)));
         }
         std::thread::sleep(LOOK_EVERY);
     }
 }
 
+fn number(cluster: &Cluster, name: &str) -> u64 {
+    cluster.figure(name).parse().unwrap_or(0)
+}
+
+/// A progress bar. It is never full: `total` is an estimate.
+fn bar(done: u64, total: u64) -> String {
+    const WIDTH: usize = 20;
+    let filled = (done as usize * WIDTH / total.max(1) as usize).min(WIDTH - 1);
+    format!("[{:WIDTH$}]", "#".repeat(filled))
+}
+
 /// What others have copied from a node that leaves, and how many of them have everything.
 fn progress(begun: &Cluster, now: &Cluster) -> String {
-    let figure = |cluster: &Cluster, name| cluster.figure(name).parse::<u64>().unwrap_or(0);
-    let copied = |name| figure(now, name).saturating_sub(figure(begun, name));
-    let epoch = figure(now, "epoch");
+    let copied = |name| number(now, name).saturating_sub(number(begun, name));
+    let epoch = number(now, "epoch");
     let own = now.figure("node_id");
     let others = now.members.iter().filter(|(id, member)| {
         *id != own && member.get("roster").is_some_and(|place| place != "none")

@@ -6,9 +6,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use log::Level;
 
+use crate::config::cluster::HotKeyConfig;
 use crate::config::{ClusterConfig, Config};
 use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use crate::server::core_state::CoreState;
@@ -18,14 +20,19 @@ use crate::server::net_ring::{NetEvent, NetRing};
 use crate::server::node::Node;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::frame::BODY_BYTES_MAX;
+use ringlane_cluster::governor::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::peers::BreakerChange;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_types::log_limiter::LogKind;
+use ringlane_types::time::Instant;
 
 /// Room in a frame for an item's framing and for small messages beside it.
 const AROUND_BYTES: u64 = 64 << 10;
+
+/// A key with this many times the requests that make it hot is worth further nodes.
+const STAYS_HOT: u32 = 60;
 
 /// An event that a core learns between two turns.
 #[derive(Clone, Debug)]
@@ -43,18 +50,26 @@ pub(crate) struct CoreCluster {
     /// The links.
     pub links: LinkTable,
     commands: VecDeque<CoreCommand>,
+    /// When the governor next hears of hot keys and lost tombstones.
+    report_at: Instant,
+    /// What it has last heard of the latter.
+    horizon: Instant,
 }
 
 impl CoreCluster {
     /// The cluster I/O of core `core`; `None` on a standalone node.
     pub(crate) fn new(core: u16, node: &Arc<Node>) -> Option<Self> {
         let cluster = node.config.cluster.as_ref()?;
-        let links = LinkTable::new(LinkSettings {
-            queue_bytes_max: cluster.link_queue_bytes_max as usize,
-            message_bytes_max: frame_bytes_max(&node.config, cluster) as usize,
-            bytes_max: (cluster.link_bytes_max / node.config.core_count() as u64) as usize,
-        });
-        Some(Self { core, node: node.clone(), links, commands: VecDeque::new() })
+        let links = LinkTable::new(
+            LinkSettings {
+                queue_bytes_max: cluster.link_queue_bytes_max as usize,
+                message_bytes_max: frame_bytes_max(&node.config, cluster) as usize,
+                bytes_max: (cluster.link_bytes_max / node.config.core_count() as u64) as usize,
+            },
+            node.clock,
+        );
+        let (commands, never) = (VecDeque::new(), Instant::default());
+        Some(Self { core, node: node.clone(), links, commands, report_at: never, horizon: never })
     }
 
     /// Takes a command, which is carried out at the beginning of the turn.
@@ -132,6 +147,35 @@ impl CoreCluster {
                 self.log_breaker_change(change);
             }
         });
+    }
+
+    /// Tells the governor what it has to know of this core's keys, once a second.
+    pub(in crate::server) fn report_keys(&mut self, core: &CoreState, mesh: &mut Mesh) {
+        if core.now < self.report_at {
+            return;
+        }
+        self.report_at = core.now.after(Duration::from_secs(1));
+        let before = core.engine.shard.tombstone_horizon();
+        if std::mem::replace(&mut self.horizon, before) != before {
+            report(CoreEvent::TombstonesLost(before), mesh);
+        }
+        let config = self.node.config.cluster.as_ref().expect("it has links");
+        let keys = core.engine.asked_keys.list(core.now);
+        let HotKeyConfig { threshold, window, .. } = config.hot_keys;
+        let share = threshold.div_ceil(self.node.config.core_count() as u32);
+        let hot = keys.iter().filter(|hot| hot.requests >= share).take(HOT_KEYS_REPORTED);
+        let per_minute = |requests| (f64::from(requests) * 60.0 / window.as_secs_f64()) as u32;
+        let rates: Vec<_> = hot.map(|hot| (hot.key.clone(), per_minute(hot.requests))).collect();
+        if !rates.is_empty() {
+            report(CoreEvent::Asked(self.core, rates), mesh);
+        }
+        if config.hot_key_readers().is_some() {
+            let requests_min = threshold.saturating_mul(STAYS_HOT);
+            let hot = keys.iter().filter(|key| key.requests >= requests_min).take(HOT_POINTS_MAX);
+            for point in hot.filter_map(|hot| core.engine.point(&hot.key.bytes)) {
+                report(CoreEvent::Hot(point), mesh);
+            }
+        }
     }
 
     /// Handles an event of the net ring that belongs to a link, see [`LinkTable::own`].

@@ -124,6 +124,7 @@ impl ClusterDriver {
             replication: config.replication,
             replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
             weight: config.weight,
+            zone: config.zone.as_str().into(),
             core_count: node.config.core_count(),
         };
         let governor = Governor::new(identity, settings, crate::server::random_seed());
@@ -171,6 +172,13 @@ impl ClusterDriver {
                 }
                 CoreEvent::Settled { core, epoch } => {
                     self.event(GovernorEvent::Settled { core: core.into(), epoch });
+                }
+                CoreEvent::Asked(core, rates) => {
+                    self.event(GovernorEvent::Asked { core: core.into(), rates: &rates })
+                }
+                CoreEvent::Hot(point) => self.event(GovernorEvent::Hot(point)),
+                CoreEvent::TombstonesLost(before) => {
+                    self.event(GovernorEvent::TombstonesLost { before })
                 }
                 CoreEvent::Flush(flushed) => self.event(GovernorEvent::Flush(flushed)),
             }

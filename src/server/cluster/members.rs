@@ -53,6 +53,8 @@ pub(super) fn view(
             .collect(),
         members,
         awaits: None,
+        hot_points: governor.hot_points(),
+        hot_keys: governor.hot_keys(),
         departure: governor.departure(),
         ..ClusterView::default()
     }
@@ -81,6 +83,8 @@ fn ring_node_view(
         id: member.id.clone(),
         boot: member.boot,
         weight: member.weight,
+        zone: member.zone.clone(),
+        rank: member.rank,
         health: members.iter().find(is_it).map_or(Health::Dead, |status| status.health),
         handshake_facts: handshake_facts.filter(|(facts, _)| this_boot(facts.boot)),
     }

@@ -64,6 +64,7 @@ impl CoreState {
     fn cluster_stats(&self) -> Option<Box<CoreClusterStats>> {
         let coordinator = self.engine.coordinator()?;
         let (hint_counters, hints, hint_bytes) = coordinator.hints();
+        let (arriving, transfers, transfer_bytes_left) = coordinator.transfer_progress();
         Some(Box::new(CoreClusterStats {
             counters: coordinator.counters(),
             hint_counters,
@@ -75,7 +76,11 @@ impl CoreState {
             link_bytes: self.edge_stats.link_bytes as u64,
             link_counters: self.edge_stats.link_counters,
             breaker_counters: coordinator.breaker_counters(),
-            arriving: coordinator.transfer_progress().0,
+            arriving,
+            transfers: transfers as u64,
+            transfer_bytes_left,
+            tombstones: self.engine.shard.gauges().tombstones,
+            tombstones_dropped: self.engine.shard.counters().tombstones_dropped,
             hot_keys: coordinator.hot_keys(self.now),
             breakers: coordinator.breakers(self.now),
         }))

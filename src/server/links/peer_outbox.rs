@@ -4,6 +4,7 @@ use super::LinkTable;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_engine::cluster::PeerOutbox;
+use ringlane_types::time::Instant;
 
 impl PeerOutbox for LinkTable {
     #[inline]
@@ -24,5 +25,10 @@ impl PeerOutbox for LinkTable {
     #[inline]
     fn takes_long_answer(&mut self, to: Peer) -> bool {
         LinkTable::takes_long_answer(self, to)
+    }
+
+    #[inline]
+    fn present_time(&self, _now: Instant) -> Instant {
+        self.clock.now()
     }
 }

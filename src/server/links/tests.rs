@@ -64,7 +64,11 @@ impl Side {
         let wakeup = rustix::event::eventfd(0, flags).expect("an eventfd");
         let config = NetRingConfig { entries: 8, buffer_count: 4, buffer_bytes: 256 };
         let net = NetRing::new(config, wakeup).expect("this host has io_uring");
-        Self { net, links: LinkTable::new(settings), frames: Vec::new() }
+        Self {
+            net,
+            links: LinkTable::new(settings, crate::server::clock::Clock::start()),
+            frames: Vec::new(),
+        }
     }
 
     fn add(&mut self, socket: UnixStream, session: Box<LinkSession>, serial: u64) {

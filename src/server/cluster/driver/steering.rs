@@ -34,12 +34,13 @@ impl ClusterDriver {
         let outcome = match command {
             SteeringCommand::Drain => self.drain(node, *is_forced),
             SteeringCommand::Forget => self.forget(node, *is_forced).await,
+            SteeringCommand::Promote => self.promote(node).await,
             SteeringCommand::RotateKey(round, key) => self.rotate_key(node, *round, *key).await,
             SteeringCommand::Reweight(weight) => self.reweight(node, *weight).await,
         };
         match &outcome {
-            Ok(text) => log::warn!("by request of an operator: {text}"),
-            Err(text) => log::warn!("refused a request of an operator: {text}"),
+            Ok(text) => log::warn!("operator request: {text}"),
+            Err(text) => log::warn!("operator request refused: {text}"),
         }
         outcome
     }
@@ -80,6 +81,19 @@ impl ClusterDriver {
                 format!("{node} has weight {weight}: items move until all members have settled")
             }
             false => format!("{node} gets weight {weight} after the change that is under way"),
+        })
+    }
+
+    async fn promote(self: &Rc<Self>, node: &str) -> Result<String, String> {
+        if self.state.borrow().governor.roster().is_none() {
+            return Err(refused(node, "promoted", &SteeringRefusal::NoCluster));
+        }
+        self.event(GovernorEvent::Promote);
+        let is_promoted = || self.state.borrow().governor.is_promoted();
+        or(self.mesh.until(is_promoted), glommio::timer::sleep(DECISION_WAIT)).await;
+        Ok(match is_promoted() {
+            true => format!("{node} is the first replica of all its keys"),
+            false => format!("{node} will be promoted after the change that is under way"),
         })
     }
 
