@@ -10,6 +10,7 @@
 //! ```text
 //! RINGLANE_SIM_SEEDS=100000 cargo test --release --test sim -- --nocapture
 //! RINGLANE_SIM_SEED=4711 cargo test --test sim one_seed -- --nocapture
+//! RINGLANE_SIM_NODES=100 cargo test --profile sim --test sim a_large_cluster -- --nocapture
 //! ```
 
 mod agenda;
@@ -95,10 +96,14 @@ fn acknowledged_writes_survive_and_replicas_converge() {
         ("reads put off", totals.put_off),
         ("versions refused", totals.versions_refused),
         ("flushes of a database", totals.flushes),
+        ("reads under a lease", totals.leased_reads),
+        ("leases revoked", totals.leases_revoked),
+        ("promotions", totals.promotions),
     ] {
         assert!(times > 0, "no {what} in {count} seeds");
     }
     assert!(totals.crashes_beyond > 0 || count < 1000, "no node died beside a replaced one");
+    assert!(totals.redundant > 0 || count < 1000, "no node returned after it was forgotten");
 }
 
 #[test]
@@ -177,6 +182,72 @@ fn repairs_and_hints_that_never_arrive_are_caught() {
 #[test]
 fn a_hedge_that_is_answered_without_a_quorum_is_caught() {
     assert!(is_caught(Sabotage::TrustHedges));
+}
+
+#[test]
+fn a_write_that_does_not_wait_for_a_lease_is_caught() {
+    assert!(is_caught(Sabotage::ShortenGrants));
+}
+
+#[test]
+fn a_repeated_set_that_takes_place_twice_is_caught() {
+    assert!(is_caught(Sabotage::UnfixVersions));
+}
+
+/// Plays an outage with many seeds, and with a broken rule that one of the first must find out.
+fn withstands(
+    outage: impl Fn(u64, Option<Sabotage>) -> Result<(), String>,
+    sabotage: Option<Sabotage>,
+) {
+    for seed in 1..if cfg!(debug_assertions) { 5 } else { 100 } {
+        outage(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+    if sabotage.is_some() {
+        println!(
+            "{}",
+            (1..10).find_map(|seed| outage(seed, sabotage).err()).expect("it is found out")
+        );
+    }
+}
+
+#[test]
+fn no_key_loses_its_quorum_with_a_zone() {
+    withstands(World::lose_a_zone, Some(Sabotage::HideZones));
+}
+
+#[test]
+fn a_drain_loses_no_key() {
+    withstands(World::drain, Some(Sabotage::SendNoCopies));
+}
+
+#[test]
+fn a_minority_shows_stale_values_only_when_asked() {
+    withstands(|seed, _| World::read_in_a_minority(seed), None);
+}
+
+#[test]
+fn a_node_that_outlives_tombstones_restores_no_key() {
+    withstands(World::outlive_tombstones, Some(Sabotage::HideLostTombstones));
+}
+
+#[test]
+fn no_set_waits_for_a_stopped_coordinator() {
+    withstands(|seed, _| World::write_past_a_stopped_node(seed), None);
+}
+
+#[test]
+fn a_large_cluster_gossips_little_and_agrees_soon() {
+    let nodes =
+        setting("RINGLANE_SIM_NODES").unwrap_or(if cfg!(debug_assertions) { 10 } else { 20 });
+    let phases = World::grow_large(1, nodes as usize).unwrap_or_else(|why| panic!("{why}"));
+    phases.iter().for_each(|phase| println!("{phase:?}"));
+    for phase in phases {
+        assert!(phase.took.as_secs() < 10 && phase.decisions <= 2 * nodes, "{}", phase.name);
+        // Each second a node tells all others its status, and each decision sends it the roster.
+        let bytes = phase.bytes_per_second * phase.lasted.as_millis() as u64 / 1000;
+        let bytes_max = nodes * (200 * (phase.lasted.as_secs() + 1) + 500 * phase.decisions);
+        assert!(bytes < bytes_max, "{}", phase.name);
+    }
 }
 
 /// Runs clusters where one replica answers a read. The first complaint.

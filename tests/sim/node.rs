@@ -11,11 +11,13 @@ use ringlane_cluster::governor::{self, Governor, GovernorSettings};
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer, PeerBuffer, PeerFacts};
-use ringlane_cluster::message::{Message, Messages, NodeMessage, OperationId, ReadOutcome};
+use ringlane_cluster::message::{
+    LeaseMessage, Message, Messages, NodeMessage, OperationId, ReadOutcome,
+};
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::view::View;
 use ringlane_types::hash::HashSecret;
-use ringlane_types::request::{Consistency, Response};
+use ringlane_types::request::{Consistency, Marks, Response};
 use ringlane_types::time::Instant;
 
 use crate::options::Sabotage;
@@ -25,6 +27,8 @@ use crate::store::SimStore;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Hit(Vec<u8>, u64),
+    /// A hit that no quorum has confirmed.
+    Stale,
     Miss,
     Stored,
     NotStored,
@@ -42,6 +46,7 @@ pub enum Answer {
 impl Answer {
     fn of(response: &Response<'_>) -> Self {
         match response {
+            Response::Hit(hit) if hit.marks.has(Marks::UNCONFIRMED) => Answer::Stale,
             Response::Hit(hit) => Answer::Hit(hit.value.to_vec(), hit.cas),
             Response::Miss => Answer::Miss,
             Response::Stored { .. } => Answer::Stored,
@@ -80,10 +85,13 @@ pub struct Wants {
     /// Nodes of which it is to be found out whether they listen.
     pub calls: Vec<(NodeKey, SocketAddr)>,
     pub log: Vec<String>,
+    /// The node has dropped its records.
+    pub is_redundant: bool,
 }
 
 /// One process.
 pub struct Node {
+    key: NodeKey,
     pub id: String,
     pub boot: Boot,
     pub address: SocketAddr,
@@ -181,10 +189,22 @@ impl TurnEffects<'_> {
                 match (sabotage, Message::read(message)) {
                     (Some(Sabotage::SkipRepair), Ok(Message::Merge { .. })) => {}
                     (Some(Sabotage::TrustHedges), Ok(Message::Forward(mut forward))) => {
-                        if !forwarded.insert((core, forward.operation)) {
+                        if !forward.is_fixed && !forwarded.insert((core, forward.operation)) {
                             forward.consistency = Consistency::One;
                         }
                         Message::Forward(forward).write(&mut kept);
+                    }
+                    (Some(Sabotage::UnfixVersions), Ok(Message::Forward(mut forward))) => {
+                        forward.is_fixed = false;
+                        Message::Forward(forward).write(&mut kept);
+                    }
+                    _ if sabotage == Some(Sabotage::ShortenGrants)
+                        && let Ok(LeaseMessage::Lease { ticket, stamp, known, key, .. }) =
+                            LeaseMessage::read(message) =>
+                    {
+                        let duration = std::time::Duration::ZERO;
+                        LeaseMessage::Lease { ticket, stamp, duration, known, key }
+                            .write(&mut kept);
                     }
                     (Some(Sabotage::DenyCopies), Ok(Message::ReadReply { operation, .. })) => {
                         let outcome = ReadOutcome::Nothing;
@@ -194,7 +214,8 @@ impl TurnEffects<'_> {
                         && let Ok(NodeMessage::Pulled { epoch, cursor, next, .. }) =
                             NodeMessage::read(message) =>
                     {
-                        NodeMessage::Pulled { epoch, cursor, next, merges: &[] }.write(&mut kept);
+                        NodeMessage::Pulled { epoch, cursor, next, expected_bytes: 0, merges: &[] }
+                            .write(&mut kept);
                     }
                     _ => {
                         kept.extend_from_slice(&(message.len() as u32).to_le_bytes());
@@ -230,6 +251,7 @@ impl Node {
             .collect();
         Self {
             governor: Governor::new(identity, governor, seed),
+            key,
             id,
             boot,
             address,
@@ -252,7 +274,7 @@ impl Node {
     }
 
     pub fn key(&self) -> NodeKey {
-        NodeKey::of(&self.id)
+        self.key
     }
 
     pub fn facts(&self) -> PeerFacts {
@@ -338,6 +360,7 @@ impl Node {
                             self.full.clear();
                             self.cores.iter_mut().for_each(|core| core.store.clear());
                         }
+                        GovernorNotice::Redundant => wants.is_redundant = true,
                         _ => {}
                     }
                     for core in 0..self.cores.len() as u16 {

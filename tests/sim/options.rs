@@ -22,6 +22,14 @@ pub enum Sabotage {
     TrustHedges,
     /// Copies that are to be made again are reported, and not sent.
     SendNoCopies,
+    /// Replicas are told that leases last no time, and so do not wait for their holders.
+    ShortenGrants,
+    /// A set that is repeated elsewhere may still take place where it was sent first.
+    UnfixVersions,
+    /// Nodes do not tell their zones.
+    HideZones,
+    /// The governor is not told that tombstones are lost.
+    HideLostTombstones,
 }
 
 /// What a run is like.
@@ -49,6 +57,14 @@ pub struct Options {
     pub replace_after: Option<Duration>,
     /// Whether all clients count on one key, over a network so slow that several nodes coordinate it.
     pub contention: bool,
+    /// Over how many zones the nodes are spread; 0 for none.
+    pub zones: usize,
+    /// Whether every key that is read is leased, for as long as can be.
+    pub leases: bool,
+    /// Whether nodes keep saying that they have lost tombstones, so that dead ones are forgotten at once.
+    pub forgets_early: bool,
+    pub keeps_hints: bool,
+    pub compare_every: Duration,
     pub sabotage: Option<Sabotage>,
     pub trace: bool,
 }
@@ -73,6 +89,11 @@ impl Options {
             databases: if seed.is_multiple_of(3) { 3 } else { 1 },
             replace_after: (seed % 5 < 2).then_some(Duration::from_secs(2)),
             contention: false,
+            zones: [0, 0, 2, 3][random.random_range(0..4)],
+            leases: random.random_range(0..3) == 0,
+            forgets_early: random.random_range(0..6) == 0,
+            keeps_hints: true,
+            compare_every: Duration::from_secs(2),
             sabotage: None,
             trace: false,
         }
@@ -81,7 +102,14 @@ impl Options {
     /// The same for a cluster in which nothing fails but what the test has fail.
     pub fn without_faults(seed: u64) -> Self {
         let calm = Self::of_seed(seed);
-        Self { faults: false, congested_per_mille: 0, lies: false, databases: 1, ..calm }
+        Self {
+            faults: false,
+            leases: false,
+            congested_per_mille: 0,
+            lies: false,
+            databases: 1,
+            ..calm
+        }
     }
 }
 
@@ -111,6 +139,13 @@ pub struct Figures {
     pub put_off: u64,
     pub versions_refused: u64,
     pub flushes: u64,
+    pub leased_reads: u64,
+    pub leases_revoked: u64,
+    pub promotions: u64,
+    /// Nodes that were forgotten, and have dropped their records.
+    pub redundant: u64,
+    /// Bytes of gossip, and of frames between governors.
+    pub governor_bytes: u64,
     pub events: u64,
 }
 
@@ -138,6 +173,11 @@ impl Figures {
         self.put_off += other.put_off;
         self.versions_refused += other.versions_refused;
         self.flushes += other.flushes;
+        self.leased_reads += other.leased_reads;
+        self.leases_revoked += other.leases_revoked;
+        self.promotions += other.promotions;
+        self.redundant += other.redundant;
+        self.governor_bytes += other.governor_bytes;
         self.events += other.events;
     }
 }

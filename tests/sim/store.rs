@@ -34,7 +34,7 @@ impl SimStore {
             Some((secret, core, cores)) => {
                 let config = ShardConfig::tiny();
                 let mut shard = Shard::new(&config, secret, core.into(), cores.into());
-                enable_tombstones(&mut shard, &RetentionTimes::default());
+                enable_tombstones(&mut shard, &RetentionTimes::default(), 0);
                 Kind::Shard(Box::new(shard))
             }
         };
@@ -126,6 +126,13 @@ impl ReplicaStore for SimStore {
         self.with(|store| store.flush(databases, version));
     }
 
+    fn record_count(&self) -> u64 {
+        match &self.kind {
+            Kind::Map(map) => map.record_count(),
+            Kind::Shard(shard) => shard.record_count(),
+        }
+    }
+
     fn clear(&mut self) {
         self.with(|store| store.clear());
     }
@@ -134,8 +141,8 @@ impl ReplicaStore for SimStore {
 fn record_of(kept: StoredRecord<'_>) -> Record<'_> {
     let content = match kept.item {
         None => Content::Deleted,
-        Some(LiveRecord { deadline, flags, marks, value }) => {
-            Content::Live(Live { deadline, flags, marks, value })
+        Some(LiveRecord { deadline, flags, marks, token, value }) => {
+            Content::Live(Live { deadline, flags, marks, token, value })
         }
     };
     Record { version: Version(kept.version), content }

@@ -103,8 +103,10 @@ pub struct Workload {
     pub unclear: u64,
     /// Which kinds of operation this run uses, one bit each.
     kinds: u32,
-    /// Each request is of one of so many out of 100 choices.
+    /// Each request is of one of this many out of 100 choices.
     picks: i32,
+    /// One in this many requests is chosen so; the others are plain reads.
+    writes_one_in: u32,
     pub active: bool,
 }
 
@@ -128,6 +130,7 @@ impl Workload {
             unclear: 0,
             kinds: random.random_range(1..16) | 1,
             picks: 100,
+            writes_one_in: 1,
             active: true,
             random,
         }
@@ -138,6 +141,12 @@ impl Workload {
         (self.keys, self.pause_max, self.kinds, self.picks) = (1, 5, 0b11, 20);
     }
 
+    /// Has clients read few keys often, so that leases last long enough to be used.
+    pub fn read_mostly(&mut self) {
+        (self.keys, self.writes_one_in) = (self.keys.min(2), 16);
+        self.pause_max = self.pause_max.min(150);
+    }
+
     pub fn next_at(&self) -> Option<Instant> {
         let idle = self.clients.iter().filter(|client| client.waiting.is_none());
         if self.active { idle.map(|client| client.next_at).min() } else { None }
@@ -145,7 +154,8 @@ impl Workload {
 
     /// What client `number` asks for next.
     pub fn ask(&mut self, number: usize, now: Instant) -> Owned {
-        let pick = self.random.random_range(0..self.picks);
+        let reads = self.writes_one_in > 1 && self.random.random_range(0..self.writes_one_in) > 0;
+        let pick = if reads { 99 } else { self.random.random_range(0..self.picks) };
         let key = self.random.random_range(0..self.keys);
         let uses = |bit: u32| self.kinds & (1 << bit) != 0;
         if let Some((key, base, token)) = self.clients[number].looked.take() {

@@ -3,31 +3,31 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use ringlane_cluster::coordinator::{ClientRef, CoordinatorSettings};
-use ringlane_cluster::governor::{GovernorEvent, GovernorSettings};
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_cluster::governor::GovernorEvent;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer};
-use ringlane_cluster::membership::{MembershipSettings, Terms};
 use ringlane_cluster::message::{Message, Messages};
-use ringlane_ring::RingParameters;
 use ringlane_types::codec;
-use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Allowance, Consistency, Request};
 use ringlane_types::time::Instant;
 
 use crate::agenda::{Due, Happening};
 use crate::network::Network;
-use crate::node::{Answer, Node, Parts, Wants};
+use crate::node::{Answer, Node, Wants};
 use crate::options::{Figures, Options};
 use crate::workload::Workload;
 
 mod copies;
 mod faults;
+mod outages;
+mod size;
+mod starting;
 mod state;
 
 const START: Instant = Instant::from_millis(1_700_000_000_000);
@@ -60,6 +60,8 @@ pub struct World {
     sought: Option<(u32, Answer)>,
     /// Keys that were found there.
     found: u32,
+    /// That of all requests.
+    consistency: Consistency,
 }
 
 impl World {
@@ -84,6 +86,9 @@ impl World {
             network.delay_max = 100;
             workload.contend();
         }
+        if options.leases {
+            workload.read_mostly();
+        }
         let world = Self {
             now: START,
             fault_at: START.after(Duration::from_secs(13)),
@@ -102,6 +107,7 @@ impl World {
             broken: None,
             sought: None,
             found: 0,
+            consistency: Consistency::Configured,
         };
         world.trace(|| format!("{:?}", world.options));
         world
@@ -170,63 +176,9 @@ impl World {
         }
     }
 
-    fn start_node(&mut self, at: usize) {
-        let number = at as u8 + 1;
-        let address = |number: u8| SocketAddr::new([10, 0, 0, number].into(), 7946);
-        let replication = self.options.replication;
-        let ring = RingParameters {
-            hash: self.options.ring_hash,
-            points_per_weight: 8,
-            replicas: replication.replicas(),
-        };
-        let mut membership = MembershipSettings::new(Terms::new("sim", ring, replication));
-        membership.join = (1..=self.options.nodes as u8).map(address).collect();
-        membership.forget_after = Duration::from_secs(3600);
-        let skew = self.options.skew_max;
-        let skew = if skew == 0 { 0 } else { self.random.random_range(-skew..=skew) };
-        // A restart has a later boot even on a clock that is behind: see `Boot`.
-        let boot =
-            Boot(self.now.as_millis().max(self.nodes.get(at).map_or(0, |node| node.boot.0 + 1)));
-        let seed = self.random.random();
-        let secret = Rc::new(HashSecret::of_seed(seed));
-        let node = Node::new(Parts {
-            id: format!("n{at}"),
-            boot,
-            address: address(number),
-            skew,
-            core_count: self.options.cores,
-            governor: GovernorSettings {
-                membership,
-                join_names: Vec::new(),
-                ring,
-                replication,
-                replace_after: self.options.replace_after,
-                weight: 1,
-                core_count: self.options.cores as usize,
-            },
-            coordinator: CoordinatorSettings {
-                compare_every: Duration::from_secs(2),
-                ring_hash: ring.hash,
-                long_bytes: self.options.long_bytes,
-                ..CoordinatorSettings::new(replication, secret)
-            },
-            seed,
-            sabotage: self.options.sabotage,
-            shards: self.options.shards,
-        });
-        if at == self.nodes.len() {
-            self.nodes.push(node);
-            self.links.push(HashSet::new());
-            self.wake_at.push(None);
-        } else {
-            self.nodes[at] = node;
-            self.links[at].clear();
-            self.wake_at[at] = None;
-        }
-        self.trace(|| format!("n{at} starts as {boot:?}"));
-        self.on(at, |node, now, linked, wants| {
-            node.on_governor(GovernorEvent::Start, now, linked, wants);
-        });
+    /// Tells the governor of node `at` something.
+    fn tell(&mut self, at: usize, event: GovernorEvent<'_>) {
+        self.on(at, |node, now, linked, wants| node.on_governor(event, now, linked, wants));
     }
 
     /// Calls a node and does what it wants.
@@ -242,21 +194,14 @@ impl World {
         for line in std::mem::take(&mut wants.log) {
             self.trace(|| format!("n{at}: {line}"));
         }
+        self.figures.redundant += u64::from(wants.is_redundant);
         for (node, boot, wanted) in wants.links {
             self.want_link(at, node, boot, wanted);
         }
         for (node, address) in wants.calls {
             self.call(at, node, address);
         }
-        for (to, bytes) in wants.datagrams {
-            let from = self.nodes[at].address;
-            if let Some(to) = self.nodes.iter().position(|node| node.address == to) {
-                for delay in self.network.send(at, to) {
-                    let what = Happening::Datagram { from, bytes: bytes.clone() };
-                    self.schedule(to, delay, what);
-                }
-            }
-        }
+        self.gossip(at, wants.datagrams);
         for (core, to, body) in wants.frames {
             self.post(at, core, to, &body);
         }
@@ -269,22 +214,22 @@ impl World {
             let mut goodbye = Wants::default();
             let now = self.now;
             self.nodes[at].on_governor(GovernorEvent::Shutdown, now, &|_| false, &mut goodbye);
-            for (to, bytes) in goodbye.datagrams {
-                let from = self.nodes[at].address;
-                if let Some(to) = self.nodes.iter().position(|node| node.address == to) {
-                    for delay in self.network.send(at, to) {
-                        self.schedule(
-                            to,
-                            delay,
-                            Happening::Datagram { from, bytes: bytes.clone() },
-                        );
-                    }
-                }
-            }
+            self.gossip(at, goodbye.datagrams);
             self.nodes[at].leaving = true;
             self.end(at);
         }
         self.wake(at);
+    }
+
+    fn gossip(&mut self, at: usize, datagrams: Vec<(SocketAddr, Vec<u8>)>) {
+        let from = self.nodes[at].address;
+        for (to, bytes) in datagrams {
+            self.figures.governor_bytes += bytes.len() as u64;
+            let Some(to) = self.nodes.iter().position(|node| node.address == to) else { continue };
+            for delay in self.network.send(at, to) {
+                self.schedule(to, delay, Happening::Datagram { from, bytes: bytes.clone() });
+            }
+        }
     }
 
     fn post(&mut self, at: usize, core: u16, to: Peer, body: &[u8]) {
@@ -307,6 +252,7 @@ impl World {
             self.schedule(at, delay, Happening::PeerBuffer { core, peer: to });
         }
         let bytes = self.nodes[at].seal(core, to, boot, body);
+        self.figures.governor_bytes += if core == NODE_CORE { bytes.len() as u64 } else { 0 };
         let (from, from_boot) = (Peer { node: self.nodes[at].key(), core }, self.nodes[at].boot);
         for delay in self.network.send(at, target) {
             let bytes = bytes.clone();
@@ -509,11 +455,12 @@ impl World {
 
     /// Passes a client's request to a node.
     fn hand(&mut self, at: usize, asker: ClientRef, request: &Request<'_>) {
+        let consistency = self.consistency;
         self.on(at, |node, now, linked, wants| {
             let core = node.facts().core_of(request.key);
             node.on_core(core, now, linked, wants, |coordinator, turn| {
                 let place = coordinator.point_of(request.key);
-                coordinator.request(asker, Consistency::Configured, place, request, turn);
+                coordinator.request(asker, consistency, place, request, turn);
             });
         });
     }

@@ -15,7 +15,7 @@ use crate::node::Answer;
 use crate::options::{Options, Sabotage};
 use crate::workload::{Kind, Owned};
 
-const KEYS: u32 = 40;
+pub(super) const KEYS: u32 = 40;
 /// What the requests of this file come from, in place of a core.
 pub(super) const SEEKER: u32 = u32::MAX;
 /// Longest wait for members to agree.
@@ -56,9 +56,7 @@ impl World {
         world.start_node(world.nodes.len());
         world.all_are_found_until_healthy("while one joins")?;
         let leaver = world.random.random_range(0..world.nodes.len());
-        world.on(leaver, |node, now, linked, wants| {
-            node.on_governor(GovernorEvent::Leave, now, linked, wants);
-        });
+        world.tell(leaver, GovernorEvent::Leave);
         world.all_are_found_until_healthy("while one leaves")?;
         Ok(world.found)
     }
@@ -137,7 +135,7 @@ impl World {
     }
 
     /// A cluster in which every key is stored and has all of its copies.
-    fn with_copies(seed: u64, options: Options) -> Result<Self, String> {
+    pub(super) fn with_copies(seed: u64, options: Options) -> Result<Self, String> {
         let mut world = World::new(seed, options);
         world.workload.active = false;
         (0..world.options.nodes).for_each(|at| world.start_node(at));
@@ -154,7 +152,7 @@ impl World {
     }
 
     /// Time passes.
-    fn pass(&mut self, time: Duration) -> Result<(), String> {
+    pub(super) fn pass(&mut self, time: Duration) -> Result<(), String> {
         let until = self.now.after(time);
         while self.now < until {
             self.step(until)?;
@@ -162,7 +160,11 @@ impl World {
         Ok(())
     }
 
-    fn wait_for(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
+    pub(super) fn wait_for(
+        &mut self,
+        what: &str,
+        holds: impl Fn(&Self) -> bool,
+    ) -> Result<(), String> {
         let until = self.now.after(AGREED_WITHIN);
         while !holds(self) {
             if self.now >= until {
@@ -174,7 +176,7 @@ impl World {
     }
 
     /// Whether all others know that this boot of a node is gone.
-    fn is_dead(&self, key: NodeKey, boot: Boot) -> bool {
+    pub(super) fn is_dead(&self, key: NodeKey, boot: Boot) -> bool {
         self.nodes.iter().filter(|node| node.running).all(|node| {
             let members = node.governor.members();
             let lost = members.iter().find(|member| member.key == key && member.boot == boot);
@@ -183,7 +185,7 @@ impl World {
     }
 
     /// Every node reads every key, until the members agree and have what is theirs.
-    fn all_are_found_until_healthy(&mut self, when: &str) -> Result<(), String> {
+    pub(super) fn all_are_found_until_healthy(&mut self, when: &str) -> Result<(), String> {
         for _ in 0..AGREED_WITHIN.as_secs() {
             self.all_are_found(when)?;
             if self.is_healthy() {
@@ -195,8 +197,9 @@ impl World {
         Err(format!("the members never agree {when}"))
     }
 
-    fn all_are_found(&mut self, when: &str) -> Result<(), String> {
-        for at in 0..self.nodes.len() {
+    pub(super) fn all_are_found(&mut self, when: &str) -> Result<(), String> {
+        // Of a large cluster, a few.
+        for at in (0..self.nodes.len()).step_by(self.nodes.len() / 8 + 1) {
             for number in 0..KEYS {
                 if !self.nodes[at].running {
                     break;
@@ -215,7 +218,7 @@ impl World {
     }
 
     /// What node `at` answers, as soon as it is no error.
-    fn seek(&mut self, at: usize, number: u32, kind: Kind) -> Result<Answer, String> {
+    pub(super) fn seek(&mut self, at: usize, number: u32, kind: Kind) -> Result<Answer, String> {
         for _ in 0..TRIES {
             if !self.nodes[at].running {
                 break;

@@ -63,17 +63,17 @@ impl World {
                 if staying > replication.replicas() as usize && stays(&self.nodes[at]) {
                     self.trace(|| format!("n{at} leaves"));
                     self.nodes[at].told_to_leave = true;
-                    self.on(at, |node, now, linked, wants| {
-                        node.on_governor(GovernorEvent::Leave, now, linked, wants);
-                    });
+                    self.tell(at, GovernorEvent::Leave);
                 }
             }
-            11 if self.is_healthy() => {
-                let weight = self.random.random_range(1..4);
-                self.on(at, |node, now, linked, wants| {
-                    node.on_governor(GovernorEvent::SetWeight(weight), now, linked, wants);
-                });
-            }
+            11 if self.is_healthy() => match self.random.random_range(0..5) {
+                weight @ 1..4 => self.tell(at, GovernorEvent::SetWeight(weight)),
+                _ => {
+                    self.trace(|| format!("n{at} is promoted"));
+                    self.figures.promotions += 1;
+                    self.tell(at, GovernorEvent::Promote);
+                }
+            },
             12 => {
                 let other = self.random.random_range(0..count);
                 self.trace(|| format!("n{at} and n{other} lose their links"));
@@ -83,6 +83,9 @@ impl World {
         }
         if self.options.databases > 1 {
             self.flush_another(at);
+        }
+        if self.options.forgets_early && self.nodes[at].running {
+            self.tell(at, GovernorEvent::TombstonesLost { before: self.now });
         }
         if self.options.lies {
             self.lie(at, (at + 1) % count);
@@ -141,7 +144,7 @@ impl World {
         Message::Read { operation, stamp, known, promise: version, key }.write(&mut body);
         Message::Merge { ticket: 0, key, record }.write(&mut body);
         let mut status = Vec::new();
-        NodeMessage::Status { stamp, epoch, settled: 0, flushed }.write(&mut status);
+        NodeMessage::Status { stamp, epoch, settled: 0, flushed, hot: &[] }.write(&mut status);
         let liar = Peer { node: liar.key(), core: 0 };
         self.on(to, |node, now, linked, wants| {
             let event = GovernorEvent::Message { from: liar.node, bytes: &status };

@@ -106,6 +106,8 @@ impl World {
             self.figures.filled += counters.filled_records;
             self.figures.forwarded += counters.forwarded;
             self.figures.hedged += counters.hedged;
+            self.figures.leased_reads += counters.leased_reads;
+            self.figures.leases_revoked += counters.leases_revoked;
             self.figures.congested += counters.congested;
             self.figures.versions_refused += counters.versions_refused;
             self.figures.hints += core.coordinator.hints().0.handed_over;

@@ -1,0 +1,125 @@
+//! Outages that chance would take too long to arrange: of a zone, of a quorum, of tombstones, and a drain.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::quorum::Replication;
+use ringlane_cluster::store::ReplicaStore;
+use ringlane_types::request::Consistency;
+
+use super::World;
+use super::copies::KEYS;
+use crate::node::Answer;
+use crate::options::{Options, Sabotage};
+use crate::workload::Kind;
+
+/// Three replicas with quorums of two on `nodes` nodes, none of which is ever replaced.
+fn strict(seed: u64, nodes: usize, sabotage: Option<Sabotage>) -> Options {
+    let replication = Replication::new(3, 2, 2).expect("valid");
+    Options { replication, nodes, sabotage, replace_after: None, ..Options::without_faults(seed) }
+}
+
+impl World {
+    /// All nodes of one of three zones die at once, and every key still has its quorum.
+    pub fn lose_a_zone(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let mut world = Self::with_copies(seed, Options { zones: 3, ..strict(seed, 6, sabotage) })?;
+        let zone = world.random.random_range(0..3);
+        [zone, zone + 3].into_iter().for_each(|at| world.end(at));
+        world.pass(Duration::from_secs(10))?;
+        world.all_are_found("without a zone")
+    }
+
+    /// The only copies are on a node that is drained, and none is lost.
+    pub fn drain(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let options = Options { replication: Replication::default(), ..strict(seed, 3, sabotage) };
+        let mut world = Self::with_copies(seed, options)?;
+        let drained = world.random.random_range(0..3);
+        world.tell(drained, GovernorEvent::Leave);
+        world.wait_for("the drain", |world| !world.nodes[drained].running)?;
+        world.all_are_found("after the drain")
+    }
+
+    /// A node that is cut off refuses reads, but for those that take a stale value; then it catches up.
+    pub fn read_in_a_minority(seed: u64) -> Result<(), String> {
+        let mut world = Self::with_copies(seed, strict(seed, 3, None))?;
+        world.network.partition(&[0], 3, false);
+        world.expect(1, Kind::Delete, "to the majority", |answer| *answer == Answer::Deleted)?;
+        if world.seek(0, 0, Kind::Get)? != Answer::Unclear {
+            return Err("the minority answers without a quorum".into());
+        }
+        world.consistency = Consistency::Stale;
+        world.expect(0, Kind::Get, "in the minority", |answer| *answer == Answer::Stale)?;
+        world.expect(1, Kind::Get, "in the majority", |answer| *answer == Answer::Miss)?;
+        if world.seek(0, 0, Kind::Set)? != Answer::Unclear {
+            return Err("the minority writes".into());
+        }
+        world.network.heal();
+        world.wait_for("the reunion", |world| world.is_healthy())?;
+        world.pass(Duration::from_secs(10))?;
+        world.consistency = Consistency::One;
+        world.expect(0, Kind::Get, "after the reunion", |answer| *answer == Answer::Miss)
+    }
+
+    /// A node misses deletions whose hints and tombstones are then lost: it does not bring the keys back.
+    pub fn outlive_tombstones(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let options =
+            Options { keeps_hints: false, ..strict(seed, 3 + seed as usize % 3, sabotage) };
+        let mut world = Self::with_copies(seed, options)?;
+        let count = world.nodes.len();
+        world.network.partition(&[0], count, false);
+        world.pass(Duration::from_secs(10))?;
+        world.expect(1, Kind::Delete, "to the majority", |answer| *answer == Answer::Deleted)?;
+        world.pass(Duration::from_secs(6))?;
+        for at in 1..count {
+            let now = world.nodes[at].time(world.now);
+            world.nodes[at].cores.iter_mut().for_each(|core| core.store.clear());
+            if sabotage != Some(Sabotage::HideLostTombstones) {
+                world.tell(at, GovernorEvent::TombstonesLost { before: now });
+            }
+        }
+        world.pass(Duration::from_secs(10))?;
+        // Where there are enough, it cannot hear from all members.
+        let another = count > 4 && sabotage.is_none();
+        if another {
+            world.nodes[4].stopped_until = world.now.after(Duration::from_secs(40));
+            world.pass(Duration::from_secs(8))?;
+        }
+        world.network.heal();
+        world.wait_for("the reunion", |world| world.is_healthy())?;
+        world.pass(Duration::from_secs(10))?;
+        world.expect(0, Kind::Get, "after the reunion", |answer| *answer == Answer::Miss)
+    }
+
+    /// A node stops: sets through all others are acknowledged long before it is declared dead.
+    pub fn write_past_a_stopped_node(seed: u64) -> Result<(), String> {
+        let mut world = Self::with_copies(seed, strict(seed, 5, None))?;
+        world.nodes[0].stopped_until = world.now.after(Duration::from_secs(60));
+        for number in 0..KEYS {
+            let (at, asked) = (world.random.random_range(1..5), world.now);
+            let answer = world.seek(at, number, Kind::Set)?;
+            let waited = world.now.since(asked);
+            if answer != Answer::Stored || waited > Duration::from_secs(1) {
+                return Err(format!("n{at} answers {answer:?} to {number} after {waited:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks node `at` the same of every key.
+    fn expect(
+        &mut self,
+        at: usize,
+        kind: Kind,
+        when: &str,
+        is_right: impl Fn(&Answer) -> bool,
+    ) -> Result<(), String> {
+        for number in 0..KEYS {
+            let answer = self.seek(at, number, kind)?;
+            if !is_right(&answer) {
+                return Err(format!("n{at} answers {answer:?} to {kind:?} {number} {when}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! What a node is started with.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use rand::RngExt;
+use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSettings};
+use ringlane_cluster::governor::{GovernorEvent, GovernorSettings};
+use ringlane_cluster::identity::Boot;
+use ringlane_cluster::membership::{MembershipSettings, Terms};
+use ringlane_ring::RingParameters;
+use ringlane_types::hash::HashSecret;
+
+use super::World;
+use crate::node::{Node, Parts};
+use crate::options::Sabotage;
+
+impl World {
+    /// Starts a process as node `at`, which is a new one or has ended.
+    pub(super) fn start_node(&mut self, at: usize) {
+        let number = at as u8 + 1;
+        let address = |number: u8| SocketAddr::new([10, 0, 0, number].into(), 7946);
+        let replication = self.options.replication;
+        let ring = RingParameters {
+            hash: self.options.ring_hash,
+            points_per_weight: 8,
+            replicas: replication.replicas(),
+        };
+        let mut membership = MembershipSettings::new(Terms::new("sim", ring, replication));
+        membership.join = (1..=self.options.nodes as u8).map(address).collect();
+        membership.forget_after = Duration::from_secs(3600);
+        let skew = self.options.skew_max;
+        let skew = if skew == 0 { 0 } else { self.random.random_range(-skew..=skew) };
+        // A restart has a later boot even on a clock that is behind: see `Boot`.
+        let boot =
+            Boot(self.now.as_millis().max(self.nodes.get(at).map_or(0, |node| node.boot.0 + 1)));
+        let seed = self.random.random();
+        let secret = Rc::new(HashSecret::of_seed(seed));
+        let node = Node::new(Parts {
+            id: format!("n{at}"),
+            boot,
+            address: address(number),
+            skew,
+            core_count: self.options.cores,
+            governor: GovernorSettings {
+                membership,
+                join_names: Vec::new(),
+                ring,
+                replication,
+                replace_after: self.options.replace_after,
+                weight: 1,
+                zone: self.zone_of(at),
+                core_count: self.options.cores as usize,
+            },
+            coordinator: self.coordinator_settings(secret),
+            seed,
+            sabotage: self.options.sabotage,
+            shards: self.options.shards,
+        });
+        if at == self.nodes.len() {
+            self.nodes.push(node);
+            self.links.push(HashSet::new());
+            self.wake_at.push(None);
+        } else {
+            self.nodes[at] = node;
+            self.links[at].clear();
+            self.wake_at[at] = None;
+        }
+        self.trace(|| format!("n{at} starts as {boot:?}"));
+        self.tell(at, GovernorEvent::Start);
+    }
+
+    fn zone_of(&self, at: usize) -> Box<str> {
+        let is_told = self.options.sabotage != Some(Sabotage::HideZones);
+        let zone = at.checked_rem(self.options.zones).filter(|_| is_told);
+        zone.map_or_else(Box::default, |zone| format!("zone {zone}").into())
+    }
+
+    fn coordinator_settings(&self, secret: Rc<HashSecret>) -> CoordinatorSettings {
+        let mut settings = CoordinatorSettings {
+            compare_every: self.options.compare_every,
+            ring_hash: self.options.ring_hash,
+            long_bytes: self.options.long_bytes,
+            ..CoordinatorSettings::new(self.options.replication, secret)
+        };
+        if self.options.leases && self.options.replication.is_strict() {
+            settings.leases = LeaseSettings { duration: LEASE_MAX, reads_min: 1 };
+            settings.hot_keys.threshold = 1;
+        }
+        if !self.options.keeps_hints {
+            settings.hints.bytes_max = 0;
+        }
+        settings
+    }
+}
