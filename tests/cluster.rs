@@ -13,10 +13,14 @@ mod counters;
 mod databases;
 #[path = "cluster/delays.rs"]
 mod delays;
+#[path = "cluster/deletions.rs"]
+mod deletions;
 #[path = "cluster/everyday.rs"]
 mod everyday;
 #[path = "cluster/failures.rs"]
 mod failures;
+#[path = "cluster/histories.rs"]
+mod histories;
 mod live;
 #[path = "cluster/load.rs"]
 mod load;
@@ -28,6 +32,8 @@ mod membership;
 mod names;
 #[path = "cluster/nodes.rs"]
 mod nodes;
+#[path = "cluster/reads.rs"]
+mod reads;
 #[path = "cluster/relay.rs"]
 mod relay;
 #[path = "cluster/sealed.rs"]

@@ -23,6 +23,9 @@ pub struct Answer {
     ttl_millis: Option<u64>,
     client_flags: u32,
     pub value: Vec<u8>,
+    /// What stands in the place of the key.
+    key: Vec<u8>,
+    is_stale: bool,
 }
 
 pub struct Client {
@@ -44,6 +47,8 @@ impl Client {
                 ResponseFrame::decode(&self.received).expect("known codes")
             {
                 let answer = Answer {
+                    key: response.key.to_vec(),
+                    is_stale: response.is_stale,
                     status: response.status,
                     place: (response.more, response.index),
                     version: response.version,
@@ -242,6 +247,13 @@ fn a_request_says_how_many_replicas_it_wants_to_hear_from() {
             assert_eq!(client.demand(Ok, get).value, value);
         }
     }
+    let mut counted = |opcode, consistency, value| {
+        let frame = Frame { flags: DETAILS, counts_replicas: true, ..on(opcode, "told-0", value) };
+        let answer = clients[0].demand(Ok, Frame { consistency, ..frame });
+        (answer.key, answer.is_stale)
+    };
+    assert_eq!(counted(Opcode::Set, All, b"x"), (vec![3], false));
+    assert_eq!(counted(Opcode::Get, Consistency::Stale, b""), (vec![2], false));
     cluster.nodes[2].kill();
     cluster.wait_state(2, "dead");
     let short = QuorumNotReached;
@@ -249,4 +261,5 @@ fn a_request_says_how_many_replicas_it_wants_to_hear_from() {
     cluster.nodes[1].kill();
     cluster.wait_state(1, "dead");
     outcomes(&cluster.nodes[0], [(All, short), (Quorum, short), (One, Ok), (Configured, short)]);
+    assert_eq!(counted(Opcode::Get, Consistency::Stale, b""), (vec![1], true));
 }

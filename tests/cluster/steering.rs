@@ -30,7 +30,7 @@ pub fn key_file(name: &str, secret: &str) -> String {
 }
 
 /// What it prints.
-fn shown(node: &Node, words: &[&str]) -> String {
+pub fn shown(node: &Node, words: &[&str]) -> String {
     let output = asked(node, words);
     assert!(output.status.success(), "{words:?}: {output:?}");
     String::from_utf8(output.stdout).expect("UTF-8")
@@ -41,6 +41,22 @@ pub fn refused(node: &Node, words: &[&str]) -> String {
     let output = asked(node, words);
     assert_eq!(output.status.code(), Some(1), "{words:?}: {output:?}");
     String::from_utf8(output.stderr).expect("UTF-8")
+}
+
+#[test]
+fn a_promoted_node_is_first_for_all_its_keys_and_none_moves() {
+    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    keys.iter().for_each(|key| cluster.nodes[0].client().store(key, b"x"));
+    for node in &cluster.nodes[1..] {
+        assert!(shown(node, &["promote", &node.id]).starts_with(&node.id));
+        wait_for("the promotion", || {
+            let places = shown(&cluster.nodes[0], &[&["ring"], &keys[..]].concat());
+            places.lines().all(|line| line.split_whitespace().nth(2) == Some(&node.id))
+        });
+        cluster.wait_ready();
+        assert!(keys.iter().all(|key| node.client().fetch(key).is_some()));
+    }
 }
 
 #[test]

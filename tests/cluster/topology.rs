@@ -26,7 +26,7 @@ fn ask(stream: &mut TcpStream, frame: &Frame<'_>) -> Vec<u8> {
     }
 }
 
-fn hello(node: &Node) -> Vec<u8> {
+pub fn hello(node: &Node) -> Vec<u8> {
     let mut stream = TcpStream::connect(node.address()).expect("the node takes clients");
     ask(&mut stream, &Frame::new(Opcode::Hello, 1))
 }
@@ -54,7 +54,7 @@ fn every_key_asked_at_the_owner_that_hello_names_is_asked_once() {
     assert_eq!((ring.points_per_weight, ring.replicas, ring.hash), (40, 1, "md5"));
     let parameters = RingParameters { hash: RingHash::Md5, points_per_weight: 40, replicas: 1 };
     let nodes = &told[0].nodes;
-    let members = nodes.iter().map(|node| RingNode { id: node.id.into(), weight: 1 });
+    let members = nodes.iter().map(|node| RingNode::new(node.id, 1));
     let ring = Ring::new(0, parameters, members).expect("a ring of three");
     let mut streams: Vec<TcpStream> = nodes
         .iter()

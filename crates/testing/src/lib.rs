@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 mod eviction;
+pub mod linearizability;
 pub mod map_store;
 pub mod node;
 pub mod shard_model;

@@ -1,0 +1,149 @@
+//! Whether a history of one key could have happened one operation at a time.
+//!
+//! The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) with Lowe's memory of
+//! states ("Testing for linearizability", 2017), as in Porcupine: take any operation that has begun before all others
+//! have ended, apply it, and go back if the rest cannot be explained.
+
+use std::collections::HashSet;
+
+/// What an operation did to a number, which is 0 at first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Stored this.
+    Set(u64),
+    /// Added one, with this result if it was told.
+    Increment(Option<u64>),
+    /// Read this.
+    Get(u64),
+}
+
+impl Action {
+    /// The number afterwards, if the operation can take place on `number`.
+    fn apply(self, number: u64) -> Option<u64> {
+        match self {
+            Action::Set(stored) => Some(stored),
+            Action::Increment(told) => {
+                Some(number + 1).filter(|sum| told.is_none_or(|told| told == *sum))
+            }
+            Action::Get(read) => (read == number).then_some(number),
+        }
+    }
+
+    fn writes(self, number: u64) -> bool {
+        matches!(self, Action::Set(result) | Action::Increment(Some(result)) if result == number)
+    }
+}
+
+/// An operation as its client saw it, on a clock common to all clients.
+#[derive(Clone, Copy, Debug)]
+pub struct Event {
+    /// What it did.
+    pub action: Action,
+    /// When it was asked for.
+    pub began: u64,
+    /// When it was answered; `None` after an error or without an answer: then it may take place at any later time.
+    pub ended: Option<u64>,
+}
+
+/// Lets each read end no earlier than the write that it saw: until that is acknowledged, other reads need not see it.
+pub fn excuse_early_reads(history: &mut [Event]) {
+    for at in 0..history.len() {
+        if let Action::Get(read @ 1..) = history[at].action {
+            let mut writes = history.iter().filter(|write| write.action.writes(read));
+            let write_ended = writes.next().and_then(|write| write.ended);
+            // One that never ends must still be explained, so it ends after everything else.
+            history[at].ended = history[at].ended.max(Some(write_ended.unwrap_or(u64::MAX)));
+        }
+    }
+}
+
+/// Whether there is an order of the operations that agrees with their times and results.
+pub fn is_linearizable(history: &[Event]) -> bool {
+    let mut history = history.to_vec();
+    history.sort_by_key(|event| event.began);
+    // A state: the number, how many operations have been looked at, and which of those are still to take place.
+    let mut stack = vec![(0, 0, Vec::<usize>::new())];
+    let mut seen = HashSet::new();
+    while let Some((number, mut next, mut open)) = stack.pop() {
+        let end = |at: &usize| history[*at].ended;
+        let mut first_end = open.iter().filter_map(end).min();
+        while next < history.len() && first_end.is_none_or(|end| history[next].began <= end) {
+            open.push(next);
+            first_end = first_end.into_iter().chain(end(&next)).min();
+            next += 1;
+        }
+        if first_end.is_none() {
+            return true;
+        }
+        // A read that fits loses nothing by going first. Those without an end are tried last.
+        let fits = |at: &usize| history[*at].action == Action::Get(number);
+        let mut choices =
+            open.iter().copied().find(fits).map_or_else(|| open.clone(), |read| vec![read]);
+        choices.sort_by_key(|at| std::cmp::Reverse(end(at).unwrap_or(u64::MAX)));
+        let mut has_unknown_increment = false;
+        for chosen in choices {
+            let Event { action, ended, .. } = history[chosen];
+            // All that have begun are alike from here on.
+            let is_unknown = action == Action::Increment(None) && ended.is_none();
+            if is_unknown && std::mem::replace(&mut has_unknown_increment, true) {
+                continue;
+            }
+            let Some(number) = action.apply(number) else { continue };
+            let state = (number, next, open.iter().copied().filter(|at| *at != chosen).collect());
+            if seen.insert(state.clone()) {
+                stack.push(state);
+            }
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Action::{Get, Increment, Set};
+    use super::*;
+
+    /// An end of 0 is none.
+    fn history(events: &[(Action, u64, u64)]) -> Vec<Event> {
+        let event = |&(action, began, end)| Event {
+            action,
+            began,
+            ended: Some(end).filter(|end| *end > 0),
+        };
+        events.iter().map(event).collect()
+    }
+
+    #[test]
+    fn what_overlaps_takes_place_in_any_order_and_what_does_not_in_its_own() {
+        assert!(is_linearizable(&history(&[
+            (Set(1), 1, 9),
+            (Set(2), 2, 3),
+            (Get(2), 4, 5),
+            (Get(1), 10, 11)
+        ])));
+        assert!(!is_linearizable(&history(&[(Set(1), 1, 2), (Set(2), 3, 4), (Get(1), 5, 6)])));
+        assert!(!is_linearizable(&history(&[(Get(1), 1, 2), (Set(1), 3, 4)])));
+        assert!(!is_linearizable(&history(&[
+            (Increment(Some(1)), 1, 4),
+            (Increment(Some(1)), 2, 3)
+        ])));
+    }
+
+    #[test]
+    fn an_operation_without_an_answer_takes_place_once_at_any_later_time_or_never() {
+        let lost = (Increment(None), 1, 0);
+        assert!(is_linearizable(&history(&[lost, (Get(0), 2, 3)])));
+        assert!(is_linearizable(&history(&[lost, (Get(0), 2, 3), (Increment(Some(2)), 4, 5)])));
+        assert!(!is_linearizable(&history(&[lost, (Increment(Some(3)), 4, 5)])));
+    }
+
+    #[test]
+    fn only_a_write_in_progress_excuses_a_read_that_goes_back() {
+        for (write_ended, is_excused) in [(9, true), (0, true), (3, false)] {
+            let mut events = history(&[(Set(1), 1, write_ended), (Get(1), 2, 3), (Get(0), 4, 5)]);
+            assert!(!is_linearizable(&events));
+            excuse_early_reads(&mut events);
+            assert_eq!(is_linearizable(&events), is_excused);
+        }
+    }
+}

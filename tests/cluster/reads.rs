@@ -1,0 +1,145 @@
+//! Where reads go and what they demand: zones, hot keys, and the consistency of a connection.
+
+use crate::THREE_COPIES;
+use crate::live::Client;
+use crate::nodes::{Cluster, Node, wait_for};
+use crate::steering::shown;
+use crate::topology::hello;
+use ringlane_protocol::compact::Topology;
+
+/// The replicas of `key` as `node` shows them.
+fn replicas(node: &Node, key: &str) -> Vec<String> {
+    shown(node, &["ring", key]).split_whitespace().skip(2).map(str::to_owned).collect()
+}
+
+/// How many requests each node serves for others while node `through` reads `key` 300 times.
+fn served(cluster: &Cluster, through: usize, key: &str) -> Vec<u64> {
+    let counts = || cluster.up().map(|node| node.figure("served")).collect::<Vec<_>>();
+    let (before, mut client) = (counts(), cluster.nodes[through].client());
+    (0..300).for_each(|_| assert_eq!(client.fetch(key).as_deref(), Some(&b"x"[..])));
+    counts().iter().zip(before).map(|(after, before)| after - before).collect()
+}
+
+#[test]
+fn replicas_are_in_different_zones_and_reads_stay_in_their_own() {
+    let mut nodes: Vec<Node> = Vec::new();
+    for (id, zone) in [("e0", "east"), ("e1", "east"), ("w0", "west"), ("w1", "west")] {
+        let flags =
+            ["-t", "1", "-m", "64", "--replicas", "2", "--write-quorum", "2", "--zone", zone];
+        nodes.push(Node::new(id, nodes.first(), &flags));
+    }
+    let Some(cluster) = Cluster::of(nodes) else { return };
+    let east = &cluster.nodes[0];
+    assert_eq!(shown(east, &["status"]).lines().filter(|line| line.ends_with(" west")).count(), 2);
+    let placed: Vec<_> = (0..20).map(|key| (key, replicas(east, &key.to_string()))).collect();
+    assert!(placed.iter().all(|(_, nodes)| nodes[0][..1] != nodes[1][..1]), "{placed:?}");
+    let (key, _) = placed.iter().find(|(_, nodes)| nodes[1] == "e1").expect("a quarter of them");
+    east.client().store(&key.to_string(), b"x");
+    let served = served(&cluster, 0, &key.to_string());
+    assert!(served[1] >= 250 && served[2] + served[3] <= 50, "{served:?}");
+}
+
+#[test]
+fn reads_through_a_node_without_a_copy_are_spread_over_the_replicas() {
+    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let holders = replicas(&cluster.nodes[0], "key");
+    let other = cluster.nodes.iter().position(|node| !holders.contains(&node.id)).expect("one");
+    cluster.nodes[other].client().store("key", b"x");
+    let served = served(&cluster, other, "key");
+    assert_eq!(served.iter().filter(|count| **count >= 50).count(), 3, "{served:?}");
+}
+
+/// Reads `key` a thousand times in one go, and demands `value`.
+fn read_often(client: &mut Client, key: &str, value: u32) {
+    client.send(format!("get {key}\r\n").repeat(1000).as_bytes());
+    let answers = format!("VALUE {key} 0 4\r\n{value:04}\r\nEND\r\n").repeat(1000);
+    assert!(client.take(answers.len()) == answers.as_bytes(), "not all show {value}");
+}
+
+#[test]
+fn a_hot_key_is_leased_never_stale_and_told_to_clients() {
+    let leases = ["--hot-key-threshold", "20", "--hot-key-lease", "1s"];
+    let Some(cluster) = Cluster::form(4, &[&THREE_COPIES[..], &leases].concat()) else { return };
+    let mut clients: Vec<Client> = cluster.up().map(Node::client).collect();
+    let mut value = 0;
+    wait_for("leases on all nodes", || {
+        value += 1;
+        clients[value as usize % 4].store("hot", format!("{value:04}").as_bytes());
+        let begun = std::time::Instant::now();
+        while begun.elapsed().as_millis() < 1200 {
+            clients.iter_mut().for_each(|client| read_often(client, "hot", value));
+        }
+        value > 2 && cluster.up().all(|node| node.figure("leased_reads") > 0)
+    });
+    assert!(cluster.up().any(|node| node.figure("leases_revoked") > 0));
+    let before = cluster.nodes[0].figure("leased_reads");
+    wait_for("a meta get under a lease", || {
+        assert_eq!(clients[0].ask("mg hot s"), "HD s4");
+        cluster.nodes[0].figure("leased_reads") > before
+    });
+    wait_for("one list of the cluster", || {
+        let keys = clients[1].stats_of("hotkeys");
+        let rate = |name: &str| keys.get(name).map_or(0.0, |rate| rate.parse().expect("a number"));
+        rate("cluster:hotkey:0:per_second") > 2.0 * rate("hotkey:0:per_second")
+    });
+    wait_for("a route of the key through a node that nobody asks for it", || {
+        read_often(&mut clients[0], "hot", value);
+        let list = hello(&cluster.nodes[3]);
+        let routes = Topology::from_bytes(&list).expect("a list of tags").hot_keys;
+        matches!(routes[..], [route] if route.readers == 6)
+    });
+}
+
+#[test]
+fn a_connection_chooses_its_consistency_and_a_minority_marks_what_is_stale() {
+    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut client = cluster.nodes[0].client();
+    assert!(client.ask("consistency most").starts_with("CLIENT_ERROR use one, quorum"));
+    assert_eq!(client.ask("consistency all"), "OK");
+    client.store("key", b"x");
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    assert_eq!(client.ask("mg key"), "SERVER_ERROR quorum not reached: needed 3, reached 2");
+    assert_eq!(client.ask("consistency stale noreply\r\nmg key"), "HD");
+    cluster.nodes[1].kill();
+    cluster.wait_state(1, "dead");
+    assert_eq!(client.ask("mg key"), "HD X");
+    assert_eq!(client.fetch("key").as_deref(), Some(&b"x"[..]));
+    assert!(client.try_store("key", b"y").starts_with("SERVER_ERROR quorum not reached"));
+    assert!(client.ask("consistency default noreply\r\nmg key").starts_with("SERVER_ERROR quorum"));
+    assert_eq!(client.ask("consistency one noreply\r\nmg key"), "HD");
+
+    let mut redis = cluster.nodes[0].client();
+    let mut ask = |words: &[&str]| {
+        redis.send(&crate::live::resp::command(words));
+        redis.line()
+    };
+    for undo in ["READWRITE", "RESET"] {
+        assert_eq!((ask(&["READONLY"]), ask(&["EXISTS", "key"])), ("+OK".into(), ":1".into()));
+        assert!(ask(&["SET", "key", "y"]).starts_with('-'), "writes still need their quorum");
+        assert!(ask(&[undo]).starts_with('+') && ask(&["EXISTS", "key"]).starts_with('-'));
+    }
+}
+
+#[test]
+fn a_stale_read_finds_the_one_replica_that_runs() {
+    let patient = [&THREE_COPIES[..], &["--stale-reads", "--dead-after", "60s"]].concat();
+    let Some(mut cluster) = Cluster::form(4, &patient) else { return };
+    let mut client = cluster.nodes[0].client();
+    client.ask("consistency all");
+    (0..20).for_each(|key| client.store(&key.to_string(), b"x"));
+    client.ask("consistency default");
+    cluster.nodes[2..].iter_mut().for_each(Node::freeze);
+    (0..20).for_each(|key| assert!(client.ask(&format!("mg {key}")).starts_with("HD"), "{key}"));
+}
+
+#[test]
+fn all_reads_may_be_stale_where_the_node_is_told_so() {
+    let flags = ["--replicas", "2", "--write-quorum", "2", "--read-quorum", "2", "--stale-reads"];
+    let Some(mut cluster) = Cluster::form(2, &flags) else { return };
+    let mut client = cluster.nodes[0].client();
+    client.store("key", b"x");
+    cluster.nodes[1].freeze();
+    assert_eq!(client.ask("mg key"), "HD X");
+    assert_eq!(cluster.nodes[0].figure("stale_reads"), 1);
+}
