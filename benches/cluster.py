@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Cost and fault tolerance of a cluster: forwarding, replication, kill -9, return, join.
+"""Cost and fault tolerance of a cluster: forwarding, replication, forming, faults, joins, hot keys.
 
 Starts nodes of the release binary on free ports of 127.0.0.1, loads them with the release build of
 `ringload`, and prints one Markdown table. memcached behind Debian's nutcracker (twemproxy) is
@@ -53,13 +53,13 @@ class Process:
         command = ["taskset", "-c", self.cpus, *self.arguments]
         self.child = subprocess.Popen(command, stdout=self.log, stderr=self.log)
         Process.running.append(self.child)
-        for _ in range(200):
+        for _ in range(2000):
             if self.child.poll() is not None:
                 break
             try:
                 return self.connect(1).close()
             except OSError:
-                time.sleep(0.05)
+                time.sleep(0.005)
         sys.exit(f"{' '.join(self.arguments)} does not serve:\n{self.text()}")
 
     def text(self):
@@ -84,8 +84,8 @@ class Process:
                 answer += part
         return bytes(answer).decode().splitlines()[:-1]
 
-    def stat(self, name):
-        lines = (line.split(maxsplit=2) for line in self.ask(b"stats"))
+    def stat(self, name, command=b"stats"):
+        lines = (line.split(maxsplit=2) for line in self.ask(command))
         return next(line[2] for line in lines if line[1] == name)
 
 
@@ -104,17 +104,27 @@ class Cluster:
         end_all()
 
     def add(self, cpus=None):
-        cpus = cpus or OPTIONS.node_cpus
-        name, port, address = f"n{len(self.nodes) + 1}", free_port(), f"127.0.0.1:{free_port()}"
+        address = f"127.0.0.1:{free_port()}"
         join = ["--join", self.first] if self.nodes else []
         if not self.nodes:
             self.first = address
+        self.start(address, join, cpus)
+        self.wait_for_roster()
+
+    def start(self, address, join, cpus=None):
+        cpus = cpus or OPTIONS.node_cpus
+        name, port = f"n{len(self.nodes) + 1}", free_port()
         command = [str(ROOT / "target/release/ringlane"), "-l", "127.0.0.1", "-p", str(port)]
         command += ["-t", "1", "--cpus", cpus.split("-")[0].split(",")[0]]
         command += ["-m", "2048", "--busy-poll", "0", "--log", "info", "--node-id", name]
         command += ["--cluster-listen", address, *join, *self.flags]
         self.nodes.append(Process(name, command, port, cpus))
-        self.wait_for_roster()
+
+    def start_together(self, count):
+        """Starts nodes that each list all of them, without waiting for anything."""
+        addresses = [f"127.0.0.1:{free_port()}" for _ in range(count)]
+        for address in addresses:
+            self.start(address, ["--join", ",".join(addresses)])
 
     def wait_for_roster(self, within=60):
         """Until every running node has heard of a roster with all of them."""
@@ -334,12 +344,91 @@ def kill_of_a_replica(_, rows):
         f"acknowledged writes lost, kill -9 of one of three, N=3 W=2 R=2, about {writes:,} writes",
         str(lost), "0", lost == 0,
     ))  # fmt: skip
-    rows.append(("longest time without service for a key", f"{longest:.2f} s", "under 3 s", longest < 3))
-    late = [at - killed for at, _, _ in errors if at > killed + 3 or at < killed]
+    rows.append(("longest time without service for a key", f"{longest:.2f} s", "at most 0.1 s", longest <= 0.1))
     last = max((at - killed for at, _, _ in errors), default=0)
     kinds = sorted({text for _, _, text in errors})
     figure = f"{len(errors)} errors, the last after {last:.2f} s {kinds if kinds else ''}"
-    rows.append(("errors after the kill", figure, "none after 3 s", not late))
+    rows.append(("errors after the kill", figure, "0", not errors))
+
+
+def forming(_, rows):
+    with Cluster(0, *QUORUM) as cluster:
+        cluster.start_together(3)
+        begun = time.monotonic()
+        for node in cluster.nodes:
+            with node.connect(10) as connection:
+                while connection.sendall(b"set k 0 0 1\r\nx\r\n") or connection.recv(999) != b"STORED\r\n":
+                    time.sleep(0.01)
+        took = time.monotonic() - begun
+    rows.append(("three nodes started together: all serve after", f"{took:.2f} s", "within 2 s", took <= 2))
+
+
+def stop_of_a_replica(scale, rows):
+    for nodes, (n, w, r) in ((4, "322"), (3, "211")):
+        with Cluster(nodes, "--replicas", n, "--write-quorum", w, "--read-quorum", r) as cluster:
+            load = ["--address", f"127.0.0.1:{cluster.nodes[0].port}", "--mix", "get=1", "--rate", "2000"]
+            load += ["--keys", str(20_000 // scale), "--seconds", "3", "--warmup", "0"]
+            before = ringload(*load, "--populate=yes")
+            threading.Timer(0.3, cluster.nodes[-1].child.send_signal, [signal.SIGSTOP]).start()
+            during = ringload(*load, "--populate=no")
+        quiet, busy = before["latency"]["p99"], during["latency"]["p99"]
+        faults = sum(second["faults"] for second in during["timeline"])
+        figure = f"{busy:.0f} µs, before {quiet:.0f} µs; worst {during['latency']['max']:.0f} µs, {faults} errors"
+        reached = busy < 2 * quiet + 5000 and not faults
+        rows.append((f"SIGSTOP of a replica, {n}-{w}-{r}: p99 of reads", figure, "under 2 x + 5 ms, no errors", reached))
+
+
+def rolling_restart(_, rows):
+    """Clients stay away from the node whose turn it is, as a load balancer would have them."""
+    witnesses = []
+    with Cluster(0, *QUORUM) as cluster:
+        cluster.start_together(3)
+        cluster.wait_for_roster()
+        keys = [[b"w%d-%d" % (number, key) for key in range(8)] for number in range(8)]
+        for turn, node in enumerate(cluster.nodes):
+            ports = [other.port for other in cluster.nodes if other is not node]
+            batch = [Witness(ports, [b"%d%s" % (turn, key) for key in own], float("inf")) for own in keys]
+            for witness in batch:
+                witness.start()
+            time.sleep(1)
+            node.child.terminate()
+            node.child.wait()
+            node.begin()
+            cluster.wait_for_roster()
+            while not is_filled(node):
+                time.sleep(0.05)
+            for witness in batch:
+                witness.until = 0
+                witness.join()
+            witnesses += batch
+        with cluster.nodes[0].connect(10) as connection:
+            for witness in witnesses:
+                for key in witness.keys:
+                    witness.read(connection, connection.makefile("rb"), key, witness.acknowledged[key])
+    errors = sum(len(witness.errors) for witness in witnesses)
+    lost = sum(len(witness.wrong) + len(witness.misses) for witness in witnesses)
+    answers = sum(len(times) for witness in witnesses for times in witness.good.values())
+    figure = f"{errors} errors, {lost} misses or old values in {answers:,} requests"
+    rows.append(("rolling restart of three nodes, 3-2-2", figure, "0", errors + lost == 0))
+
+
+def hot_key(_, rows):
+    """One key has four fifths of the reads of a client that knows the ring; with leases and without."""
+    rates, shares = {}, {}
+    for lease in ("0", "40ms"):
+        with Cluster(3, *QUORUM, "--hot-key-lease", lease) as cluster:
+            load = ["--address", f"127.0.0.1:{cluster.nodes[0].port}", "--protocol", "binary", "--closed"]
+            load += ["--mix", "get=1", "--keys", "1000", "--popularity", "hotspot:0.1:80", "--pipeline", "16"]
+            ringload(*load, "--seconds", "4")
+            asked = lambda: [sum(int(node.stat(name, b"stats cluster")) for name in ("coordinated", "leased_reads")) for node in cluster.nodes]
+            before = asked()
+            run = ringload(*load, "--seconds", "4", "--populate=no")
+            counts = [after - before for after, before in zip(asked(), before)]
+            rates[lease], shares[lease] = run["requests"], max(counts) / sum(counts)
+    gain = rates["40ms"] / rates["0"]
+    rows.append(("a hot key, 3-2-2: throughput against no leases", f"{gain:.2f} x", "at least 2.2 x", gain >= 2.2))
+    figure = f"{100 * shares['40ms']:.0f} %, without leases {100 * shares['0']:.0f} %"
+    rows.append(("the busiest node's share of the requests", figure, "at most 45 %", shares["40ms"] <= 0.45))
 
 
 def kill_of_an_owner(_, rows):
@@ -496,7 +585,7 @@ def is_filled(node):
 
 
 CHECKS = [forwarding, replication, kill_of_a_replica, kill_of_an_owner, back_after_absence]
-CHECKS += [join, join_locked, join_warm]
+CHECKS += [forming, stop_of_a_replica, rolling_restart, hot_key, join, join_locked, join_warm]
 
 
 def main():
