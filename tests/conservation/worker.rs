@@ -300,8 +300,14 @@ impl<'s> Worker<'s> {
             indexes.dedup();
             return self.read_many(pipe, &indexes);
         }
-        let requests = self.requests(self.pipes[pipe].0);
+        let mut requests = self.requests(self.pipes[pipe].0);
         if any == 99 {
+            // Each may or may not take place, which doubles what the model must allow for its key.
+            let mut earlier = Vec::new();
+            requests.retain(|request| {
+                earlier.push(request.index);
+                earlier.iter().filter(|index| **index == request.index).count() <= 4
+            });
             self.lose(pipe, &requests);
         } else {
             self.perform(pipe, &requests);
