@@ -104,18 +104,8 @@ impl Pair {
             Identity::new(&format!("n{number}"), Boot(1), address, address)
         };
         let member = |number: u8| {
-            let Identity { id, key, boot, gossip, link, .. } = identity(number);
-            RosterMember {
-                id,
-                key,
-                boot,
-                weight: 1,
-                slot: 0,
-                gossip,
-                link,
-                rank: 0,
-                zone: Default::default(),
-            }
+            let Identity { id, boot, gossip, .. } = identity(number);
+            RosterMember::new(&id, boot, gossip)
         };
         let roster = Roster::initial(member(0), 1);
         let roster = roster.with([&RosterChange::Add(member(1))]).expect("another member");

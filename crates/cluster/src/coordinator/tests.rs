@@ -103,18 +103,8 @@ impl Bench {
             Identity::new(&format!("n{number}"), Boot(1), address, address)
         };
         let member = |number: u8| {
-            let Identity { id, key, boot, gossip, link, .. } = identity(number);
-            RosterMember {
-                id,
-                key,
-                boot,
-                weight: 1,
-                slot: 0,
-                gossip,
-                link,
-                rank: 0,
-                zone: Default::default(),
-            }
+            let Identity { id, boot, gossip, .. } = identity(number);
+            RosterMember::new(&id, boot, gossip)
         };
         let mut roster = Roster::initial(member(1), 1);
         for number in 2..=count {
