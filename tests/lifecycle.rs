@@ -267,3 +267,33 @@ fn a_process_ends_although_nobody_reads_what_it_says() {
     let path = taken.socket.to_str().expect("text");
     ends_unheard(&["-m", "16", "-t", "1", "-s", path], 1, |_| {});
 }
+
+#[test]
+fn no_thread_sleeps_for_good_whenever_it_loses_its_cpu() {
+    let admin = format!("127.0.0.1:{}", live::free_port());
+    let server = live::Server::start(&["-t", "1", "-m", "16", "--admin", &admin]);
+    // Every thread stands still for 120 ms behind each call to a ring.
+    let strace = Command::new("strace")
+        .args(["-f", "-o", "/dev/null", "-e", "trace=io_uring_enter", "-p"])
+        .args([&server.pid().to_string(), "-e", "inject=io_uring_enter:delay_exit=120000"])
+        .stderr(Stdio::piped())
+        .spawn();
+    let Ok(mut strace) = strace else { return println!("SKIPPED: no strace") };
+    let (mut log, mut first) =
+        (BufReader::new(strace.stderr.take().expect("piped")), String::new());
+    log.read_line(&mut first).expect("text");
+    if first.contains("attached") {
+        let mut client = server.connect();
+        let mut pages =
+            live::Client::new(std::net::TcpStream::connect(&admin).expect("it listens"));
+        for _ in 0..4 {
+            assert_eq!(client.ask("mn"), "MN");
+            assert_eq!(live::http::ask(&mut pages, "GET /health", "", b"").status, 200);
+        }
+    } else {
+        println!("SKIPPED: strace may not attach: {first}");
+    }
+    // It ends with what it traces.
+    drop(server);
+    strace.wait().expect("a child can be waited for");
+}

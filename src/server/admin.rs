@@ -20,6 +20,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::cluster::driver::ClusterDriver;
 use super::control_mesh::{ControlMesh, CoreReport, StatsRequest};
+use super::executor::take_turns;
 use super::glommio_fd;
 use super::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 use super::node::Node;
@@ -82,6 +83,7 @@ pub(super) async fn serve(
     let (served, last_command_at) = (RefCell::default(), Cell::default());
     let admin = Rc::new(Admin { node, mesh, cluster, served, last_command_at });
     loop {
+        take_turns().await;
         match listener.accept().await {
             Ok(stream) => {
                 glommio::spawn_local(admin.clone().connection(stream)).detach();
@@ -192,7 +194,7 @@ impl Admin {
             self.note_progress(socket);
             input.drain(..used);
             // This executor also gossips.
-            glommio::executor().yield_task_queue_now().await;
+            take_turns().await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
+use glommio::{ExecutorJoinHandle, Placement};
 use socket2::Socket;
 
 use super::cluster::driver::{ClusterDriver, names};
@@ -16,7 +16,7 @@ use super::cluster::sockets::ClusterSockets;
 use super::control_mesh::ControlMesh;
 use super::mesh::MessageLane;
 use super::node::Node;
-use super::{REACTOR_MEMORY_BYTES, admin, glommio_fd};
+use super::{admin, executor, glommio_fd};
 
 /// Starts it; it runs until [`Node::end`].
 ///
@@ -29,9 +29,7 @@ pub(super) fn start(
     others: Option<ClusterSockets>,
     hash_seed: u64,
 ) -> io::Result<ExecutorJoinHandle<()>> {
-    LocalExecutorBuilder::new(Placement::Unbound)
-        .name("control")
-        .io_memory(REACTOR_MEMORY_BYTES)
+    executor::builder("control", Placement::Unbound)
         .spawn(move || run(node, lanes, admin, others, hash_seed))
         .map_err(|error| io::Error::other(error.to_string()))
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc;
 
-use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
+use glommio::{ExecutorJoinHandle, GlommioError, Placement};
 
 use crate::config::Config;
 use ringlane_cluster::coordinator::Coordinator;
@@ -33,6 +33,7 @@ mod control_mesh;
 pub mod core_message;
 mod core_state;
 pub mod doorbell;
+mod executor;
 mod gathering;
 mod glommio_fd;
 pub mod host;
@@ -80,9 +81,6 @@ use signals::Signals;
 use tls::Tls;
 use worker::{Worker, WorkerParts};
 
-/// Bytes that each glommio reactor registers with the kernel, three times. Nothing large is read or
-/// written through it.
-const REACTOR_MEMORY_BYTES: usize = 64 << 10;
 /// Submission queue entries of a net ring.
 const NET_RING_ENTRIES: u32 = 1024;
 
@@ -253,10 +251,8 @@ fn start_cores(
         let parts =
             CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender };
         let started = started.clone();
-        let handle = LocalExecutorBuilder::new(Placement::Fixed(cpu))
-            .name(&format!("core-{core}"))
-            .io_memory(REACTOR_MEMORY_BYTES)
-            .spawn(move || run_core(parts, started))
+        let handle = executor::builder(&format!("core-{core}"), Placement::Fixed(cpu))
+            .spawn(move || async move { run_core(parts, started) })
             .map_err(|error| ServerError::Core { cpu, reason: thread_refusal(&error) })?;
         handles.push(handle);
     }
@@ -280,7 +276,7 @@ struct CoreParts {
     prefault_sender: PrefaultSender,
 }
 
-async fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>)>) {
+fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>)>) {
     let CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender } = parts;
     let config = &node.config;
     let hash_secret = Rc::new(hash_secret);
@@ -342,7 +338,7 @@ async fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>
     };
     let _ = started.send((core, Ok(())));
     drop(started);
-    Worker::new(WorkerParts { net, mesh, engine, node, listeners, prefaulter }).run().await;
+    Worker::new(WorkerParts { net, mesh, engine, node, listeners, prefaulter }).run();
 }
 
 /// Why a core's thread could not be started, with the fix if there is one.

@@ -71,8 +71,6 @@ pub(super) struct Worker {
     gathering: Gathering,
     doorbell: usize,
     heartbeat_armed: bool,
-    /// When the executor last had its turn.
-    executor_yield_due: bool,
     prefaulter: Prefaulter,
 }
 
@@ -124,16 +122,17 @@ impl Worker {
             gathering,
             doorbell,
             heartbeat_armed: false,
-            executor_yield_due: false,
             prefaulter,
         }
     }
 
     /// Runs until the node shuts down and everything due has been sent.
-    pub(super) async fn run(mut self) {
+    ///
+    /// It never yields to its executor, which has no other task and might not resume it: see
+    /// [`super::executor`].
+    pub(super) fn run(mut self) {
         self.core.node.doorbells[self.doorbell].set_ring(self.net.fd());
         self.acceptors.start(&mut self.net);
-        let mut turns = 0u32;
         loop {
             // Worth a system call or two only while somebody wants to know.
             let is_measured = log::max_level() >= log::LevelFilter::Debug;
@@ -155,11 +154,6 @@ impl Worker {
             }
             if !is_busy {
                 self.wait_for_work();
-            }
-            // The executor has hardly anything else to do: it gets its turn at the heartbeat.
-            turns = turns.wrapping_add(1);
-            if turns.is_multiple_of(256) || mem::take(&mut self.executor_yield_due) {
-                glommio::executor().yield_task_queue_now().await;
             }
         }
         self.core.node.doorbells[self.doorbell].set_ring(-1);
@@ -318,7 +312,6 @@ impl Worker {
     /// Does what is due a few times a second.
     fn heartbeat(&mut self) {
         self.heartbeat_armed = false;
-        self.executor_yield_due = true;
         self.core.close_idle();
         self.core.find_ended_waits();
         self.core.close_strangers();

@@ -9,6 +9,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+pub mod http;
 #[path = "../support/ports.rs"]
 pub mod ports;
 #[path = "../support/resp.rs"]

@@ -6,6 +6,7 @@ use std::net::Shutdown;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use glommio::net::TcpStream;
 
+use crate::server::executor::take_turns;
 use crate::server::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
 use crate::server::tls::TlsSession;
 
@@ -35,7 +36,7 @@ impl AdminStream {
         }
         self.send(b"").await?;
         // This executor also gossips.
-        glommio::executor().yield_task_queue_now().await;
+        take_turns().await;
         Ok(bytes > 0 && outcome == ReceiveOutcome::Used)
     }
 

@@ -29,6 +29,7 @@ use super::sockets::ClusterSockets;
 use crate::config::ClusterConfig;
 use crate::server::control_mesh::ControlMesh;
 use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
+use crate::server::executor::take_turns;
 use crate::server::glommio_fd;
 use crate::server::links::NewLink;
 use crate::server::node::Node;
@@ -311,7 +312,7 @@ impl ClusterDriver {
                     self.state.borrow_mut().gossip.received += bytes.len() as u64;
                     self.event(GovernorEvent::Datagram { from, bytes });
                     // Receiving does not yield while datagrams are available.
-                    glommio::yield_if_needed().await;
+                    take_turns().await;
                 }
                 Err(error) => {
                     self.node.log(
@@ -328,6 +329,7 @@ impl ClusterDriver {
 
     async fn accept_links(self: Rc<Self>, listener: TcpListener) {
         loop {
+            take_turns().await;
             match listener.accept().await {
                 Ok(stream) => {
                     // A connection that is already closed has no address.

@@ -13,6 +13,7 @@ use glommio::Task;
 use glommio::channels::local_channel::{self, LocalReceiver, LocalSender};
 use glommio::net::TcpStream;
 
+use crate::server::executor::take_turns;
 use crate::server::glommio_fd;
 use ringlane_cluster::frame::{Opened, Opener, Sealer};
 use ringlane_cluster::handshake::LinkSession;
@@ -118,7 +119,7 @@ async fn read(
             Ok(Opened::Frame { consumed, body }) => {
                 deliver(body);
                 used += consumed;
-                glommio::yield_if_needed().await;
+                take_turns().await;
             }
             Ok(Opened::Incomplete { bytes }) => {
                 if bytes > body_bytes_max + READ_BYTES {

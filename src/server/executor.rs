@@ -1,0 +1,59 @@
+//! glommio's executors, set up so that they never sleep while a task could run.
+//!
+//! glommio 0.9 arms a preemption timer before it runs its tasks. If that has fired before the first of them runs,
+//! it takes the round for an empty one and sleeps until its next I/O, which on a core never comes. Losing the CPU
+//! for 100 ms at that moment is enough: SIGSTOP, a throttled container, a paused virtual machine. So the timer is
+//! set to a time that no pause lasts, and tasks that could keep an executor busy call [`take_turns`] instead.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use glommio::{LocalExecutorBuilder, Placement};
+
+/// Bytes that each reactor registers with the kernel, three times. Nothing large is read or written through it.
+const REACTOR_MEMORY_BYTES: usize = 64 << 10;
+/// When the preemption timer fires.
+const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// Steps of tasks after which the reactor has its turn.
+const STEPS_PER_TURN: u32 = 8;
+
+/// An executor with a thread of this name.
+pub(super) fn builder(name: &str, placement: Placement) -> LocalExecutorBuilder {
+    LocalExecutorBuilder::new(placement)
+        .name(name)
+        .io_memory(REACTOR_MEMORY_BYTES)
+        .preempt_timer(NEVER)
+}
+
+/// Lets other tasks, timers and I/O go first now and then. For each step of a loop whose input may never run dry.
+pub(super) async fn take_turns() {
+    thread_local!(static STEPS: Cell<u32> = const { Cell::new(0) });
+    STEPS.set(STEPS.get().wrapping_add(1));
+    if STEPS.get().is_multiple_of(STEPS_PER_TURN) {
+        // After a yield the task would run again without a look at the reactor.
+        glommio::timer::sleep(Duration::from_micros(10)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_that_never_waits_lets_timers_fire() {
+        let executor = builder("test", Placement::Unbound).spawn(|| async {
+            let is_due = std::rc::Rc::new(Cell::new(false));
+            let set = is_due.clone();
+            let _timer = glommio::spawn_local(async move {
+                glommio::timer::sleep(Duration::from_millis(5)).await;
+                set.set(true);
+            });
+            let begun = std::time::Instant::now();
+            while !is_due.get() && begun.elapsed() < Duration::from_secs(20) {
+                take_turns().await;
+            }
+            is_due.get()
+        });
+        assert!(executor.expect("an executor").join().expect("no panic"));
+    }
+}
