@@ -27,6 +27,7 @@ mod command_names;
 pub mod command_stats;
 pub mod compact;
 mod gather;
+mod limits;
 mod line_buffer;
 mod login;
 mod login_step;
@@ -49,6 +50,7 @@ use text::meta;
 
 pub use admin_command::{AdminAnswer, AdminCommand};
 pub use command_names::is_command;
+pub use limits::Limits;
 pub use login::LoginDecoder;
 pub use memcached_command::{MEMCACHED_COMMANDS, MemcachedCommand};
 
@@ -79,62 +81,6 @@ pub struct Context<'b> {
     /// Scratch memory for data that cannot be borrowed, such as decoded base64 keys. Reset once per
     /// turn, after all requests of the turn are done.
     pub scratch: &'b Bump,
-}
-
-/// Limits of the decoders.
-#[derive(Clone, Debug)]
-pub struct Limits {
-    /// Longest accepted item: key, value and memcached's own per-item overhead of about 50 bytes.
-    /// A larger store is answered as too large and its data skipped.
-    pub item_bytes_max: u32,
-    /// A line that has no end after this many bytes closes the connection (memcached: 2048),
-    /// except `get` and `gets`, which `multiget_line_bytes_max` bounds.
-    pub line_bytes_max: usize,
-    /// Longest accepted `get` or `gets` line, in bytes; a longer one closes the connection.
-    pub multiget_line_bytes_max: usize,
-    /// A store whose data block is at least this long is returned before its data has arrived, as
-    /// [`Step::StoreHeader`].
-    pub body_bytes_streamed: u32,
-    /// Most bytes of commands that a connection may collect for one transaction.
-    pub transaction_bytes_max: usize,
-    /// Number of databases that can be selected, 1 to
-    /// [`Database::COUNT_MAX`](ringlane_types::key::Database::COUNT_MAX).
-    pub databases: u8,
-    /// Replicas that agree to a read and to a write, by the code of their [`Consistency`].
-    pub quorums: [(u8, u8); Consistency::COUNT],
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            item_bytes_max: 1 << 20,
-            line_bytes_max: 2048,
-            multiget_line_bytes_max: 8 << 20,
-            body_bytes_streamed: 16 << 10,
-            transaction_bytes_max: 8 << 20,
-            databases: Database::COUNT_MAX as u8,
-            quorums: [(1, 1); Consistency::COUNT],
-        }
-    }
-}
-
-impl Limits {
-    /// Database `number`, if there is one.
-    pub fn database(&self, number: u64) -> Option<Database> {
-        let number = u8::try_from(number).ok().filter(|number| *number < self.databases)?;
-        Database::new(number)
-    }
-
-    /// Most bytes of a command that is kept, for a transaction. Enough for the longest item.
-    pub fn command_bytes_max(&self) -> usize {
-        self.item_bytes_max as usize + (64 << 10)
-    }
-
-    /// Whether an item of these lengths is within [`Limits::item_bytes_max`].
-    #[inline]
-    pub fn item_fits(&self, key_bytes: usize, flags: u32, value_bytes: u64) -> bool {
-        ringlane_types::item_fits(key_bytes, flags, value_bytes, self.item_bytes_max)
-    }
 }
 
 /// The next step of a connection's input. It uses up `consumed` bytes of the input.
