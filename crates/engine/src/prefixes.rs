@@ -103,7 +103,7 @@ impl PrefixCounters {
         let mut text = Vec::new();
         for (prefix, Counts { gets, hits, sets, deletes }) in prefixes {
             text.extend_from_slice(b"PREFIX ");
-            text.extend_from_slice(prefix);
+            ringlane_protocol::text::append_word(prefix, &mut text);
             let counts = format!(" get {gets} hit {hits} set {sets} del {deletes}\r\n");
             text.extend_from_slice(counts.as_bytes());
         }
@@ -161,6 +161,14 @@ mod tests {
         counters.switch(true);
         counters.set(b"a:b/c");
         assert_eq!(counters.dump(), b"PREFIX a:b get 0 hit 0 set 1 del 0\r\nEND\r\n");
+    }
+
+    #[test]
+    fn a_prefix_is_one_word_whatever_its_bytes() {
+        let mut counters = PrefixCounters::new(b':');
+        counters.switch(true);
+        counters.set(b"a \r\nEND:b");
+        assert_eq!(counters.dump(), b"PREFIX a%20%0D%0AEND get 0 hit 0 set 1 del 0\r\nEND\r\n");
     }
 
     #[test]

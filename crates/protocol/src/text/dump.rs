@@ -65,7 +65,7 @@ impl Dump {
             }
             Dump::Cache => {
                 line.extend_from_slice(b"ITEM ");
-                line.extend_from_slice(hit.key);
+                append_word(hit.key, &mut line);
                 let exp = unix_seconds(hit.deadline).unwrap_or(0);
                 let rest = format!(" [{} b; {exp} s]\r\n", hit.value_bytes);
                 line.extend_from_slice(rest.as_bytes());
@@ -78,6 +78,13 @@ impl Dump {
 /// Unix seconds of a deadline, `None` for never.
 fn unix_seconds(deadline: Deadline) -> Option<u64> {
     (!deadline.is_never()).then(|| deadline.as_millis().div_ceil(1000))
+}
+
+/// Appends a key as one word. Other protocols allow bytes that would end it, or the line: these become `%XX`.
+pub fn append_word(key: &[u8], line: &mut Vec<u8>) {
+    for &byte in key {
+        if b" \r\n".contains(&byte) { url_encode(&[byte], line) } else { line.push(byte) }
+    }
 }
 
 /// Appends `key` with everything but letters, digits and `-._~` as `%XX`.
@@ -146,6 +153,10 @@ mod tests {
 
     #[test]
     fn cachedump_lines_show_length_and_expiry() {
+        assert_eq!(
+            lines(Dump::Cache, b"a\r\nEND", Deadline::NEVER, false),
+            b"ITEM a%0D%0AEND [3 b; 0 s]\r\nEND\r\n"
+        );
         assert_eq!(
             lines(Dump::Cache, b"k", Deadline::NEVER, false),
             b"ITEM k [3 b; 0 s]\r\nEND\r\n"
