@@ -148,6 +148,21 @@ fn a_drained_node_takes_the_time_that_its_items_need() {
 }
 
 #[test]
+fn on_a_terminal_a_drain_shows_its_progress() {
+    let Some(cluster) = Cluster::form(2, &["--rebalance-rate", "1MiB"]) else { return };
+    let mut client = cluster.nodes[0].client();
+    (0..300).for_each(|number| client.store(&number.to_string(), &[b'v'; 20_000]));
+    let (binary, admin) = (crate::live::binary(), cluster.nodes[1].admin_address());
+    let drain = format!("{binary} cluster drain n1 --yes --admin {admin}");
+    let terminal =
+        std::process::Command::new("script").args(["-qec", &drain, "/dev/null"]).output();
+    let Ok(terminal) = terminal else { return println!("SKIPPED: no script") };
+    let screen = String::from_utf8_lossy(&terminal.stdout);
+    let filled: Vec<_> = screen.split('\r').map(|line| line.matches('#').count()).collect();
+    assert!(terminal.status.success() && filled.iter().any(|it| (3..17).contains(it)), "{screen}");
+}
+
+#[test]
 fn a_dead_node_is_forgotten_at_once_and_a_living_one_never() {
     let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
     let alive = refused(&cluster.nodes[0], &["forget", "n2", "--yes", "--force"]);

@@ -100,7 +100,7 @@ pub(super) fn drain(order: &NodeOrder) -> Result<String, CliError> {
     let node = &order.node;
     order.confirm(&format!("Drain {node}? Its process ends when others have its items."))?;
     let begun = Cluster::ask(order.port())?;
-    let items = order.port().stats("").unwrap_or_default();
+    let items = order.port().stats("general")?;
     let items = items.iter().find(|(name, _)| name == "curr_items");
     let items = items.and_then(|(_, count)| count.parse().ok()).unwrap_or(0);
     show(&order.give(SteeringCommand::Drain)?);
