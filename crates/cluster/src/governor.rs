@@ -554,13 +554,7 @@ impl Governor {
         self.membership = Membership::new(identity, &settings, self.seed.random());
         self.consensus = RosterConsensus::new(old.key, boot, self.seed.random());
         for (node, known) in std::mem::take(&mut self.known) {
-            let (boot, address) = (known.identity.boot, known.identity.link);
-            effects.push(GovernorEffect::Link { node, boot, address, wanted: false });
-            effects.push(GovernorEffect::Notice(GovernorNotice::Liveness {
-                node,
-                boot,
-                alive: false,
-            }));
+            liveness::unlink(node, &known.identity, effects);
         }
         self.link_loss_probes = LinkLossProbes::default();
         self.view = None;

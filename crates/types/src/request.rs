@@ -161,7 +161,7 @@ impl Get {
 
     /// The same read, which leaves leases to others.
     #[must_use]
-    pub(crate) fn without_lease(self) -> Self {
+    pub fn without_lease(self) -> Self {
         Self { lease: false, ..self }
     }
 

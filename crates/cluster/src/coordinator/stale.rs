@@ -57,7 +57,7 @@ impl Coordinator {
         }
         if let Command::Get(get) = &mut request.operation {
             // Winning the right to refresh an item is a write.
-            get.lease = false;
+            *get = get.without_lease();
         }
         assert!(!request.operation.may_change(), "nothing is written without a quorum");
         request.hash = self.hash(request.full_key());

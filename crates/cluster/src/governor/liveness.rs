@@ -8,6 +8,13 @@ use crate::membership::{MembershipEffect, MembershipEvent};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
+/// Ends all dealings with a boot of `node` that is not known to have died.
+pub(super) fn unlink(node: NodeKey, former: &Identity, effects: &mut Vec<GovernorEffect>) {
+    let Identity { boot, link: address, .. } = *former;
+    effects.push(GovernorEffect::Link { node, boot, address, wanted: false });
+    effects.push(GovernorEffect::Notice(GovernorNotice::Liveness { node, boot, alive: false }));
+}
+
 impl Governor {
     pub(super) fn gossip(
         &mut self,
@@ -52,14 +59,7 @@ impl Governor {
         if let Some(former) = self.known.get(&node)
             && former.identity.boot != boot
         {
-            let boot = former.identity.boot;
-            let address = former.identity.link;
-            effects.push(GovernorEffect::Link { node, boot, address, wanted: false });
-            effects.push(GovernorEffect::Notice(GovernorNotice::Liveness {
-                node,
-                boot,
-                alive: false,
-            }));
+            unlink(node, &former.identity, effects);
             self.rebalancing.forget(node);
         }
         log(effects, false, node.0, format!("node {} is alive at {address}", identity.id));
