@@ -84,3 +84,23 @@ fn a_token_that_a_client_has_chosen_is_the_same_through_every_node() {
         assert_eq!(client.ask(&format!("ms key 1 C{token} E{next} c\r\ny")), format!("HD c{next}"));
     }
 }
+
+#[test]
+fn no_delete_waits_for_a_stopped_coordinator_or_takes_place_when_that_wakes() {
+    let patient = ["--dead-after", "60s", "--operation-timeout", "20s"];
+    let Some(mut cluster) = Cluster::form(3, &[&crate::THREE_COPIES[..], &patient].concat()) else {
+        return;
+    };
+    let (mut client, keys) = (cluster.nodes[0].client(), (0..60).map(|key| key.to_string()));
+    keys.clone().step_by(2).for_each(|key| client.store(&key, b"old"));
+    cluster.nodes[1].freeze();
+    // All at once, so that a third of them is sent to the stopped node.
+    client.send(keys.clone().map(|key| format!("delete {key}\r\n")).collect::<String>().as_bytes());
+    (0..60).for_each(|key| assert_eq!(client.line(), ["DELETED", "NOT_FOUND"][key % 2], "{key}"));
+    keys.clone().for_each(|key| client.store(&key, b"new"));
+    cluster.nodes[1].resume();
+    let mut woken = cluster.nodes[1].client();
+    for key in keys.clone().chain(keys) {
+        assert_eq!(woken.fetch(&key).as_deref(), Some(&b"new"[..]), "{key}");
+    }
+}

@@ -5,7 +5,12 @@
 //! coordinator uses that one or none, so all attempts make one and the same record. If the version is too old, as
 //! for a key that many write at once, the coordinator is asked again to choose one; but after a silent one nobody
 //! can tell whether the write took place before the newer record, and its outcome is unknown.
-//! Refused: the same for `delete`, whose answer tells what it found, and would be wrong the second time.
+//!
+//! A `delete` is computed from the record, since its answer tells what it found. It gets a version here too, but as a
+//! bound: no coordinator removes a record that is not older. So of several attempts one takes place, and none after
+//! a later write. They run side by side, as those of a read do: only the one that took place knows its answer.
+
+use std::time::Duration;
 
 use super::super::link::{Peer, PeerBuffer};
 use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
@@ -15,8 +20,12 @@ use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Forwarded, Phase};
 use super::{CHECK_EVERY, ClientRef, Coordinator, Effects, Members, Turn};
 use ringlane_types::codec;
-use ringlane_types::request::Response;
+use ringlane_types::request::{Delete, Operation as Command, Response};
 use ringlane_types::time::Instant;
+
+/// A delete is repeated after this long. Sooner would often be against one that is merely slow, and their promises
+/// can leave both without an outcome.
+const DELETE_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Where a request was sent.
 pub(super) enum Recipient {
@@ -67,14 +76,14 @@ impl Coordinator {
         }
     }
 
-    /// A write of a key with several replicas is about to be forwarded. A short set gets its version.
+    /// A write of a key with several replicas is about to be forwarded. A short set or delete gets its version.
     fn prepare_write(&mut self, task: &mut Task, now: Instant) {
         if !self.settings.replication.is_strict() {
             self.spreading.note_write(task.asked.point, now);
         }
         // Only a member has versions that no other node has, and only a short write stays in order on its link.
-        let is_fixed = task.asked.kind == Kind::Overwrite
-            && task.versioning == Versioning::Open
+        let is_fixed = task.versioning == Versioning::Open
+            && (task.asked.kind == Kind::Overwrite || is_plain_delete(task))
             && task.request.len() <= crate::flow::LONG_BYTES / 2
             && self.topology.is_member;
         if is_fixed {
@@ -204,8 +213,15 @@ impl Coordinator {
             return Step::Route;
         }
         if let Some(version) = task.versioning.fixed()
+            && forwarded.hedge.is_none()
             && self.gives_up_on(forwarded, task, turn.now)
         {
+            if task.asked.kind == Kind::Change && self.delete_also(forwarded, task, turn) {
+                if forwarded.hedge.is_some() {
+                    task.versioning = Versioning::Repeated(version);
+                }
+                return Step::Wait;
+            }
             task.versioning = Versioning::Repeated(version);
             task.begin_round();
             return Step::Route;
@@ -225,6 +241,43 @@ impl Coordinator {
         if self.may_be_hedged(&operation.task) { self.hedge(operation, turn) } else { Step::Wait }
     }
 
+    /// Sends a delete to a second coordinator, if there is one. Returns whether the first is still waited for: not
+    /// if it is gone, nor if this node can do without any other.
+    fn delete_also<S: ReplicaStore, O: Effects>(
+        &mut self,
+        forwarded: &mut Forwarded,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        if !self.topology.peers.is_present(forwarded.to.node) {
+            return false;
+        }
+        let members = self.topology.members(task.asked.point);
+        forwarded.is_hedged = true;
+        if let Recipient::Sent(hedge) = self.send_forward(task, &members, Some(forwarded.to), turn)
+        {
+            forwarded.hedge = Some(hedge);
+            return true;
+        }
+        let replication = self.settings.replication;
+        let quorum = replication.write_quorum().max(replication.read_quorum());
+        quorum > 1 || !self.topology.is_among(&members)
+    }
+
+    /// How a delete ends that finds a record which is not older than its bound.
+    pub(super) fn beyond_bound<S: ReplicaStore, O: Effects>(
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<Ending> {
+        let ending = match (task.versioning, task.asked.origin) {
+            (Versioning::Repeated(_), _) => Ending::Uncertain,
+            (Versioning::Fixed(_), Origin::Node(..)) => Ending::Outdated,
+            // No other attempt is under way.
+            _ => return None,
+        };
+        (Some(turn.held_version(task.key.get())) >= task.versioning.fixed()).then_some(ending)
+    }
+
     /// Whether a write with a fixed version is to be repeated elsewhere: its node is gone, or silent while
     /// another one is not.
     fn gives_up_on(&mut self, forwarded: &Forwarded, task: &Task, now: Instant) -> bool {
@@ -242,7 +295,9 @@ impl Coordinator {
                 && self.topology.peers.may_be_asked(node, now)
                 && !is_stalled(node)
         };
-        let hedges = is_stalled(to.node)
+        let hedges = !forwarded.is_hedged
+            && (task.asked.kind == Kind::Overwrite || now.since(sent_at) >= DELETE_PATIENCE)
+            && is_stalled(to.node)
             && self.topology.members(task.asked.point).iter().any(is_ready)
             && self.may_hedge(now);
         if hedges {
@@ -355,4 +410,11 @@ impl Coordinator {
             }
         }
     }
+}
+
+/// Whether it deletes whatever is there, with the quorums of the cluster.
+fn is_plain_delete(task: &Task) -> bool {
+    let operation = codec::decode_request(&task.request).map(|request| request.operation);
+    task.asked.consistency.is_configured()
+        && matches!(operation, Ok(Command::Delete(delete)) if delete == Delete::default())
 }

@@ -10,7 +10,7 @@
 //! stay rare: they have a budget, or they would double the load of a cluster that is slow because it
 //! has too much to do.
 //!
-//! A `set` is repeated elsewhere within the same budget; `forwarding` says why that is safe.
+//! A `set` or `delete` is repeated elsewhere within the same budget; `forwarding` says why that is safe.
 
 use std::collections::VecDeque;
 use std::time::Duration;

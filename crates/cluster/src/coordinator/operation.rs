@@ -77,7 +77,8 @@ pub(super) struct Asked {
     pub until: Instant,
 }
 
-/// Who gives a forwarded blind write its version.
+/// Who gives a forwarded set its version. For a forwarded delete that version is a bound: it removes only what is
+/// older.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Versioning {
     /// The node that forwards it may.
@@ -160,6 +161,20 @@ impl Task {
     /// it has promised, or applied, another version.
     pub(super) fn begin_round(&mut self) {
         self.round = self.round.wrapping_add(1);
+    }
+
+    /// Whether replicas have been asked anything for it.
+    pub(super) fn has_begun_round(&self) -> bool {
+        self.round > 0
+    }
+
+    /// Whether it is a delete that another node has given a bound.
+    pub(super) fn is_bounded_for_another_node(&self) -> bool {
+        self.asked.kind == Kind::Change
+            && matches!(
+                (self.versioning, self.asked.origin),
+                (Versioning::Fixed(_), Origin::Node(..))
+            )
     }
 
     /// Its id in questions to replicas, and in the replies that count.

@@ -1,7 +1,7 @@
 //! Who performs a request: this core, or another node to which it is forwarded.
 
 use super::super::store::ReplicaStore;
-use super::operation::{Ending, Kind, Operation, Origin, Step};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Versioning};
 use super::phase::Phase;
 use super::{Coordinator, Effects, Members, Turn};
 
@@ -34,6 +34,10 @@ impl Coordinator {
                 Origin::Client(_) => Step::Wait,
                 Origin::Node(..) | Origin::Message(_) => Step::End(Ending::NotBegun),
             };
+        }
+        if operation.task.is_bounded_for_another_node() && operation.task.has_begun_round() {
+            // Promises of an earlier view may be lost, so its bound may no longer be older than all later writes.
+            return Step::End(Ending::NotBegun);
         }
         let members = self.topology.members(operation.task.asked.point);
         if !self.topology.is_among(&members) {
@@ -83,8 +87,10 @@ impl Coordinator {
             let members = self.spreading.order(members, task.asked.point, turn.now);
             return self.begin_read(operation, &members, reads, turn);
         }
-        let from_client = matches!(task.asked.origin, Origin::Client(_));
-        if self.is_guarded(kind) && from_client && self.topology.is_first_elsewhere(members) {
+        // A delete that is repeated has been to the first replica.
+        let may_forward = matches!(task.asked.origin, Origin::Client(_))
+            && !matches!(task.versioning, Versioning::Repeated(_));
+        if self.is_guarded(kind) && may_forward && self.topology.is_first_elsewhere(members) {
             return self.forward(operation, members, turn);
         }
         let writes = replication.writes_for(consistency);

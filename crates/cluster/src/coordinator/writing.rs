@@ -64,6 +64,9 @@ impl Coordinator {
         }
         let guarded = self.is_guarded(kind);
         if guarded {
+            if let Some(ending) = Self::beyond_bound(task, turn) {
+                return Step::End(ending);
+            }
             let held = turn.held(task.key.get());
             if self.holds_too_much(task.asked.origin, held.map_or(0, |held| held.value_bytes)) {
                 return Step::End(Ending::Busy);
