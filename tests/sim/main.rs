@@ -236,6 +236,20 @@ fn no_set_waits_for_a_stopped_coordinator() {
 }
 
 #[test]
+fn no_delete_waits_for_a_stopped_coordinator_or_takes_place_twice() {
+    withstands(World::delete_past_a_stopped_node, Some(Sabotage::UnfixVersions));
+}
+
+#[test]
+fn tombstones_go_early_only_when_all_replicas_have_them() {
+    for seed in 1..3 {
+        World::release_tombstones(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+    let hidden = World::release_tombstones(1, Some(Sabotage::HideMissedReplicas));
+    println!("{}", hidden.expect_err("it is found out"));
+}
+
+#[test]
 fn a_large_cluster_gossips_little_and_agrees_soon() {
     let nodes =
         setting("RINGLANE_SIM_NODES").unwrap_or(if cfg!(debug_assertions) { 10 } else { 20 });

@@ -104,6 +104,8 @@ pub struct Node {
     /// Up to when it does nothing at all.
     pub stopped_until: Instant,
     pub running: bool,
+    /// Frames for its cores are lost.
+    pub is_deaf: bool,
     pub leaving: bool,
     /// It was ordered to leave, and may not have finished.
     pub told_to_leave: bool,
@@ -261,6 +263,7 @@ impl Node {
             hash_secret: secret,
             stopped_until: Instant::default(),
             running: true,
+            is_deaf: false,
             leaving: false,
             told_to_leave: false,
             handed_over: false,

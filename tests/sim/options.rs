@@ -24,12 +24,14 @@ pub enum Sabotage {
     SendNoCopies,
     /// Replicas are told that leases last no time, and so do not wait for their holders.
     ShortenGrants,
-    /// A set that is repeated elsewhere may still take place where it was sent first.
+    /// A set or delete that is repeated elsewhere may still take place where it was sent first.
     UnfixVersions,
     /// Nodes do not tell their zones.
     HideZones,
     /// The governor is not told that tombstones are lost.
     HideLostTombstones,
+    /// Cores do not tell that writes have missed a replica.
+    HideMissedReplicas,
 }
 
 /// What a run is like.

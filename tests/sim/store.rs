@@ -122,6 +122,13 @@ impl ReplicaStore for SimStore {
         self.with(|store| store.forget(key, version));
     }
 
+    fn release_tombstones(&mut self, before: Instant) {
+        self.with(|store| store.release_tombstones(before));
+        if let Kind::Shard(shard) = &mut self.kind {
+            while shard.maintain(before, 64) {}
+        }
+    }
+
     fn flush(&mut self, databases: Databases, version: Version) {
         self.with(|store| store.flush(databases, version));
     }

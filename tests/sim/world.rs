@@ -371,7 +371,7 @@ impl World {
                 node.on_governor(event, now, linked, wants);
             });
         }
-        if !self.links[at].contains(&(from.node, from_boot)) {
+        if !self.links[at].contains(&(from.node, from_boot)) || self.nodes[at].is_deaf {
             return;
         }
         self.on(at, |node, now, linked, wants| {

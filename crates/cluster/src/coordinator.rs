@@ -96,6 +96,7 @@ mod spreading;
 mod stale;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod topology;
 mod writing;
 
@@ -213,6 +214,8 @@ pub struct Coordinator {
     checks: VecDeque<(Instant, OperationId)>,
     hedging: Hedging,
     hints: Hints,
+    /// When a write that was coordinated here last missed a replica, or a hint was last handed over.
+    missed_replica_at: Instant,
     attempts: Attempts,
     promises: Promises,
     hot_keys: HotKeys,
@@ -281,6 +284,7 @@ impl Coordinator {
             checks: VecDeque::new(),
             hedging: Hedging::default(),
             hints: Hints::new(settings.hints),
+            missed_replica_at: Instant::default(),
             attempts: Attempts::new(settings.hash_secret.clone()),
             promises: Promises::default(),
             hot_keys: HotKeys::new(settings.hot_keys, hasher()),

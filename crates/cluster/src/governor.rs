@@ -41,6 +41,7 @@ mod names;
 mod outdated;
 mod rebalancing;
 mod replacing;
+mod replicated;
 mod report;
 mod steering;
 #[cfg(test)]
@@ -57,6 +58,7 @@ use log_lines::{log, send_consensus};
 use names::JoinNames;
 use outdated::Standing;
 use rebalancing::{Rebalancing, Status};
+use replicated::{Replicated, Reports};
 pub use report::Departure;
 pub use steering::SteeringRefusal;
 
@@ -127,6 +129,7 @@ pub struct Governor {
     standing: Standing,
     /// Deletions that arrived before this may be lost, on some core.
     tombstone_horizon: Instant,
+    replicated: Reports,
     /// What is hot on this node, and in the whole cluster.
     hot_here: HotPoints,
     hot_anywhere: HotPoints,
@@ -169,6 +172,7 @@ impl Governor {
             rank: 0,
             standing: Standing::New,
             tombstone_horizon: Instant::default(),
+            replicated: Reports::default(),
             hot_here: HotPoints::default(),
             hot_anywhere: HotPoints::default(),
             hot_list: HotList::default(),
@@ -255,6 +259,7 @@ impl Governor {
             GovernorEvent::TombstonesLost { before } => {
                 self.tombstone_horizon = self.tombstone_horizon.max(before);
             }
+            GovernorEvent::Replicated { core, since } => self.core_replicated(core, since, now),
             GovernorEvent::Forget(node) => self.forget(node, now, effects),
             GovernorEvent::Leave => {
                 self.leaving = true;
@@ -312,6 +317,7 @@ impl Governor {
         if let Some(rates) = &self.hot_list.due_report(now) {
             self.send_to_all(&NodeMessage::HotKeys { rates }, effects);
         }
+        self.report_replicated(now, effects);
         self.consensus.withdraw_replacements();
         if self.is_in_roster() {
             let removals = self.gone.iter().map(|&(key, boot)| RosterChange::Remove { key, boot });
@@ -491,6 +497,9 @@ impl Governor {
                 self.found_cluster(now, effects);
             }
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
+            NodeMessage::Replicated { since, until } => {
+                self.member_replicated(from, Replicated { since, until });
+            }
             _ => {}
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::flushed::Flushed;
 use super::identity::{Boot, NodeKey};
 use super::view::View;
+use ringlane_types::time::Instant;
 
 /// A notice to all cores; their order matters.
 #[derive(Clone, Debug)]
@@ -23,6 +24,13 @@ pub enum GovernorNotice {
     /// Every live member holds all data assigned to it up to the roster of this epoch: data of
     /// other nodes may be dropped.
     Rebalanced(u64),
+    /// In this time all members were alive, and every write that ended has reached all of its replicas.
+    Replicated {
+        /// Its beginning.
+        since: Instant,
+        /// Its end.
+        until: Instant,
+    },
     /// Others have taken this node's place and have all that it holds, which may have been deleted since: it is to
     /// be dropped. [`GovernorNotice::Flushed`] follows.
     Redundant,

@@ -88,6 +88,9 @@ pub trait ReplicaStore {
     /// key that belongs to other nodes now.
     fn forget(&mut self, key: Key<'_>, version: Version);
 
+    /// Tombstones that arrived before `before` are at all replicas, and may be dropped.
+    fn release_tombstones(&mut self, _before: Instant) {}
+
     /// Removes everything in `databases` up to `version`, for good: it is refused if offered again.
     fn flush(&mut self, databases: Databases, version: Version);
 

@@ -157,6 +157,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.flush_records(databases, version.0);
     }
 
+    fn release_tombstones(&mut self, before: Instant) {
+        self.shard.release_tombstones(before);
+    }
+
     fn record_count(&self) -> u64 {
         self.shard.record_count()
     }

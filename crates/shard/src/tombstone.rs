@@ -39,6 +39,8 @@ pub struct TombstonePolicy {
 pub(super) struct Tombstones {
     pub policy: TombstonePolicy,
     pub table: Table,
+    /// Those that were to be kept no longer than this may go at once.
+    released: Instant,
 }
 
 impl Tombstones {
@@ -63,8 +65,8 @@ impl Shard {
     pub fn enable_tombstones(&mut self, policy: TombstonePolicy) {
         assert_eq!(self.index.len(), 0, "records are kept from the first on");
         self.flush.is_versioned = true;
-        self.tombstones =
-            Some(Box::new(Tombstones { policy, table: Table::new(policy.bytes_max) }));
+        let (table, released) = (Table::new(policy.bytes_max), Instant::default());
+        self.tombstones = Some(Box::new(Tombstones { policy, table, released }));
         self.cas_step = 0;
     }
 
@@ -72,6 +74,13 @@ impl Shard {
     #[inline]
     pub fn has_tombstones(&self) -> bool {
         self.tombstones.is_some()
+    }
+
+    /// Lets [`Shard::maintain`] drop the tombstones that were written and arrived before `before`.
+    pub fn release_tombstones(&mut self, before: Instant) {
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.released = before.after(tombstones.policy.lifetime);
+        }
     }
 
     /// Scans show all deletions that arrived after this.
@@ -154,10 +163,10 @@ impl Shard {
         self.remove(head, RemovalReason::Expired);
     }
 
-    /// Forgets tombstones whose time is over, one for each of `budget`.
+    /// Forgets tombstones whose time is over or that are released, one for each of `budget`.
     pub(super) fn expire_tombstones(&mut self, now: Instant, budget: &mut u32) {
         if let Some(tombstones) = &mut self.tombstones {
-            tombstones.table.expire(now, budget);
+            tombstones.table.expire(now.max(tombstones.released), budget);
             self.make_way_for_tombstones();
         }
     }

@@ -159,6 +159,8 @@ impl CoreCluster {
         if std::mem::replace(&mut self.horizon, before) != before {
             report(CoreEvent::TombstonesLost(before), mesh);
         }
+        let coordinator = core.engine.coordinator().expect("it has links");
+        report(CoreEvent::Replicated(self.core, coordinator.replicated_since(core.now)), mesh);
         let config = self.node.config.cluster.as_ref().expect("it has links");
         let keys = core.engine.asked_keys.list(core.now);
         let HotKeyConfig { threshold, window, .. } = config.hot_keys;

@@ -181,6 +181,9 @@ impl ClusterDriver {
                 CoreEvent::TombstonesLost(before) => {
                     self.event(GovernorEvent::TombstonesLost { before })
                 }
+                CoreEvent::Replicated(core, since) => {
+                    self.event(GovernorEvent::Replicated { core: core.into(), since })
+                }
                 CoreEvent::Flush(flushed) => self.event(GovernorEvent::Flush(flushed)),
             }
         }

@@ -97,7 +97,7 @@ impl World {
         Ok(())
     }
 
-    fn record_count(&mut self) -> usize {
+    pub(super) fn record_count(&mut self) -> usize {
         let now = self.now;
         let cores = self.nodes.iter_mut().flat_map(|node| &mut node.cores);
         cores.map(|core| core.store.keys(now).len()).sum()

@@ -5,8 +5,10 @@ use std::time::Duration;
 use rand::RngExt;
 use ringlane_cluster::governor::GovernorEvent;
 use ringlane_cluster::quorum::Replication;
+use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_types::request::Consistency;
+use ringlane_types::time::Instant;
 
 use super::World;
 use super::copies::KEYS;
@@ -102,6 +104,70 @@ impl World {
             if answer != Answer::Stored || waited > Duration::from_secs(1) {
                 return Err(format!("n{at} answers {answer:?} to {number} after {waited:?}"));
             }
+        }
+        Ok(())
+    }
+
+    /// A node stops for a moment: a delete that it was to coordinate takes place at once, and spares the next value.
+    pub fn delete_past_a_stopped_node(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let mut world = Self::with_copies(seed, strict(seed, 3 + seed as usize % 3, sabotage))?;
+        for number in 0..8 {
+            let (stopped, asked) = (number as usize % 3, world.now);
+            let at = (stopped + 1) % world.nodes.len();
+            world.nodes[stopped].stopped_until = asked.after(Duration::from_secs(2));
+            let answer = world.seek(at, number, Kind::Delete)?;
+            let waited = world.now.since(asked);
+            if answer != Answer::Deleted || waited > Duration::from_secs(1) {
+                return Err(format!("n{at} answers {answer:?} to {number} after {waited:?}"));
+            }
+            world.seek(at, number, Kind::Set)?;
+            world.pass(Duration::from_secs(5))?;
+        }
+        world.all_are_found("after the stopped nodes have woken")
+    }
+
+    /// In a calm cluster tombstones go early; but not after a replica has missed deletions, and their hints are lost.
+    pub fn release_tombstones(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let RetentionTimes { tombstone, hint, .. } = RetentionTimes::default();
+        let (minute, compare_every) = (Duration::from_secs(60), 100 * tombstone);
+        let options = Options {
+            shards: true,
+            keeps_hints: false,
+            compare_every,
+            ..strict(seed, 3, sabotage)
+        };
+        let mut world = Self::with_copies(seed, options)?;
+        world.pass_reporting(tombstone + minute)?;
+        world.expect(1, Kind::Delete, "to all", |answer| *answer == Answer::Deleted)?;
+        world.pass_reporting(tombstone - hint + minute)?;
+        if world.record_count() > 0 {
+            return Err("tombstones stay that all replicas have".into());
+        }
+        world.expect(1, Kind::Set, "to all", |answer| *answer == Answer::Stored)?;
+        world.pass(Duration::from_secs(1))?;
+        // Nothing reaches its cores, which gossip does not notice.
+        world.nodes[0].is_deaf = true;
+        world.expect(1, Kind::Delete, "to two", |answer| *answer == Answer::Deleted)?;
+        world.pass_reporting(Duration::from_secs(10))?;
+        world.nodes[0].is_deaf = false;
+        world.pass_reporting(tombstone - hint + minute)?;
+        world.expect(0, Kind::Get, "after missing deletions", |answer| *answer == Answer::Miss)
+    }
+
+    /// Time passes in which the cores tell their governors how far their writes are replicated.
+    fn pass_reporting(&mut self, time: Duration) -> Result<(), String> {
+        for _ in 0..time.as_secs() {
+            for at in 0..self.nodes.len() {
+                for core in 0..self.nodes[at].cores.len() {
+                    let node = &self.nodes[at];
+                    let since = match self.options.sabotage {
+                        Some(Sabotage::HideMissedReplicas) => Instant::default(),
+                        _ => node.cores[core].coordinator.replicated_since(node.time(self.now)),
+                    };
+                    self.tell(at, GovernorEvent::Replicated { core, since });
+                }
+            }
+            self.pass(Duration::from_secs(1))?;
         }
         Ok(())
     }

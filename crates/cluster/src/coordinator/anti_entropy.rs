@@ -114,6 +114,8 @@ pub(super) struct AntiEntropy {
     last: Option<Peer>,
     next_at: Instant,
     step_at: Instant,
+    /// Deletions before this are at all replicas, which are about to drop them.
+    released: Version,
 }
 
 /// What a record adds to the digest of its segment.
@@ -141,6 +143,11 @@ impl AntiEntropy {
         if shared.settings.replication.replicas() > 1 {
             shared.timers.set(Timer::AntiEntropy, Some(self.next_deadline()));
         }
+    }
+
+    /// Leaves deletions before `version` out of the rounds that this core begins.
+    pub(super) fn skip_deletions_before(&mut self, version: Version) {
+        self.released = self.released.max(version);
     }
 
     /// Ends all comparisons: the view has changed.
@@ -224,7 +231,7 @@ impl AntiEntropy {
             boot: facts.boot,
             stamp: placement.view.stamp(),
             cutoff: version(SETTLE_FOR),
-            horizon: version(tombstone),
+            horizon: version(tombstone).max(self.released),
         };
         self.last = Some(with);
         assert!(with.node > topology.me, "of two nodes the smaller begins");

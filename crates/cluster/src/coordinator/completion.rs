@@ -75,8 +75,11 @@ impl Coordinator {
             Ending::Short { .. } if self.read_stale(task, turn) => Ending::Performed,
             ending => ending,
         };
-        if let (Phase::Writing(write), Ending::Short { .. } | Ending::Uncertain) = (phase, ending) {
-            self.end_attempt(task, write);
+        if let Phase::Writing(write) = phase {
+            self.note_missed_replicas(task, write, turn);
+            if matches!(ending, Ending::Short { .. } | Ending::Uncertain) {
+                self.end_attempt(task, write);
+            }
         }
         if task.answered {
             return;

@@ -26,6 +26,7 @@ impl Coordinator {
         if let Some(record) = self.attempts.disclose(key, turn.store, turn.now) {
             assert!(node != self.topology.me, "this node has what it writes");
             self.hints.keep(node, key, &record, turn.now);
+            self.missed_replica_at = turn.now;
             let wait = match self.topology.peers.is_present(node) {
                 true => Duration::ZERO,
                 false => EXPIRE_EVERY,
@@ -76,6 +77,7 @@ impl Coordinator {
         ticket: u64,
         turn: &mut Turn<'_, S, O>,
     ) {
+        self.missed_replica_at = turn.now;
         if self.hints.confirmed(from.node, ticket) {
             self.hand_over(from.node, turn);
         }

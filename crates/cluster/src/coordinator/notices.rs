@@ -32,6 +32,9 @@ impl Coordinator {
                     transfers.begin_sweep(&mut shared);
                 }
             }
+            GovernorNotice::Replicated { since, until } => {
+                self.release_tombstones((since, until), turn);
+            }
             GovernorNotice::Redundant => turn.store.clear(),
             GovernorNotice::Flushed(flushed) => self.flush(&flushed, turn),
             GovernorNotice::RestartedEmpty(boot) => self.restart_empty(boot, turn),

@@ -79,6 +79,13 @@ pub enum GovernorEvent<'b> {
         /// Those that arrived before this may be missing.
         before: Instant,
     },
+    /// A core reports, every second, when a write that it coordinated last missed a replica.
+    Replicated {
+        /// The core.
+        core: usize,
+        /// That time.
+        since: Instant,
+    },
     /// An operator wants this dead node off the roster now; see [`Governor::forgettable`].
     ///
     /// [`Governor::forgettable`]: super::Governor::forgettable

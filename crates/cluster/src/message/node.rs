@@ -3,6 +3,7 @@
 use super::super::flushed::Flushed;
 use super::super::roster_consensus;
 use super::super::version::Version;
+use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// Tags from here on belong to [`NodeMessage`], so that a receiver can tell the kinds apart.
@@ -94,6 +95,13 @@ pub enum NodeMessage<'b> {
         /// A key with its database, and its requests per minute, u32, for each.
         rates: &'b [u8],
     },
+    /// In this time no write that the sender coordinated has missed a replica.
+    Replicated {
+        /// Its beginning.
+        since: Instant,
+        /// Its end.
+        until: Instant,
+    },
     /// A message for all of the receiver's clients that have subscribed to its channel. Any core may
     /// send it.
     Publish {
@@ -179,6 +187,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 10);
                 out.put(rates);
             }
+            NodeMessage::Replicated { since, until } => {
+                out.put_u8(NODE_TAGS + 11);
+                [since, until].into_iter().for_each(|time| out.put_u64(time.as_millis()));
+            }
             NodeMessage::Publish { is_shard, channel, message } => {
                 out.put_u8(NODE_TAGS + 9);
                 out.put_u8(*is_shard as u8);
@@ -228,6 +240,10 @@ impl<'b> NodeMessage<'b> {
                 NodeMessage::Publish { is_shard, channel, message: reader.rest() }
             }
             10 => NodeMessage::HotKeys { rates: reader.rest() },
+            11 => {
+                let [since, until] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
+                NodeMessage::Replicated { since, until }
+            }
             _ => return Err(CodecError::Unknown),
         };
         reader.end()?;

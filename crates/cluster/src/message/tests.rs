@@ -100,6 +100,10 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         NodeMessage::Compared { round: 1 },
         NodeMessage::Flush { flushed: Flushed::NOTHING },
         NodeMessage::HotKeys { rates: b"some" },
+        NodeMessage::Replicated {
+            since: ringlane_types::time::Instant::from_millis(1),
+            until: ringlane_types::time::Instant::from_millis(2),
+        },
         NodeMessage::Publish { is_shard: true, channel: b"news", message: b"hello" },
     ]
 }
