@@ -1,11 +1,13 @@
 #![no_main]
-//! Bytes to the parser of the admin port: a request is its head, no less and no more.
+//! Bytes to the decoder of HTTP, whole and in pieces; and to the parser of the admin port, for which a request is
+//! its head, no less and no more.
 
 #[expect(dead_code, reason = "nothing is answered")]
 #[path = "../../src/server/http.rs"]
 mod http;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    ringlane_fuzz::check(|| ringlane_protocol::Decoder::Http(Default::default()), input);
     let Ok(Some(request)) = http::parse(input) else { return };
     let head = &input[..request.head_bytes];
     assert!(head.len() <= http::HEAD_BYTES_MAX && request.path().starts_with(b"/"));

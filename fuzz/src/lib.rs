@@ -67,7 +67,7 @@ impl Connection {
     /// Shows `input` in pieces, always with what is left of earlier ones before it.
     fn feed(mut self, input: &[u8], piece: usize) -> Vec<String> {
         let limits = limits();
-        let (mut start, mut end) = (0, 0);
+        let (mut start, mut end, mut interim) = (0, 0, None);
         loop {
             let scratch = Bump::new();
             let context = Context {
@@ -97,7 +97,7 @@ impl Connection {
                 }
                 Step::Request { consumed, request, reply, skip } => {
                     self.request(&request, &reply);
-                    start += consumed + usize::try_from(skip).expect("64 bits");
+                    start = (start + consumed).saturating_add(skip as usize);
                 }
                 Step::StoreHeader { consumed, request, reply, value_bytes, trailer_bytes } => {
                     start += consumed;
@@ -124,9 +124,14 @@ impl Connection {
                     self.said.push(format!("{command:?} {reply:?}"));
                     start += consumed;
                 }
+                // An interim answer of HTTP, which comes once for its request.
+                Step::Answer { consumed: 0, answer, .. } if interim.replace(start) != Some(start) => {
+                    self.answer(answer);
+                    continue;
+                }
                 Step::Answer { consumed, answer, skip } => {
                     self.answer(answer);
-                    start += consumed + usize::try_from(skip).expect("64 bits");
+                    start = (start + consumed).saturating_add(skip as usize);
                 }
                 Step::Channel { consumed, command, reply } => {
                     self.said.push(format!("{command:?} {reply:?}"));
@@ -277,6 +282,12 @@ fn check_answer(reply: &Reply<'_>, answer: &[u8]) {
                     None => assert!(rest.next().is_some(), "whole values"),
                 }
             }
+        }
+        ReplyForm::Http(_) => {
+            let head = answer.windows(4).position(|end| end == b"\r\n\r\n").expect("a whole head");
+            let (head, body) = answer.split_at(head + 4);
+            let length = format!("Content-Length: {}\r\n", body.len());
+            assert!(body.is_empty() || String::from_utf8_lossy(head).contains(&length));
         }
         ReplyForm::Text(_) | ReplyForm::Meta(_) => {
             assert!(answer.is_empty() || answer.ends_with(b"\r\n"));

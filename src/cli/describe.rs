@@ -35,6 +35,9 @@ pub fn describe(config: &Config) -> String {
         let mode = if config.redis_cluster { ", in cluster mode" } else { "" };
         line("Redis port", format!("{port}{mode}"));
     }
+    if let Some(port) = config.http_port {
+        line("HTTP port", port.to_string());
+    }
     if let Some(base) = config.shard_ports {
         line("shard ports", format!("{base} to {}", base as usize + cores - 1));
     }

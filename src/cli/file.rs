@@ -57,6 +57,7 @@ mod tests {
             listen = ["127.0.0.1:11300", "[::1]:11300"]
             port = 11300
             redis-port = 6379
+            http-port = 8080
             redis-cluster = true
             shard-ports = 12000
             unix-socket = "/tmp/ringlane.sock"

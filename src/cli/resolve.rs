@@ -41,6 +41,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         listen,
         port,
         redis_port: settings.redis_port.map(|port| port.0),
+        http_port: settings.http_port.map(|port| port.0),
         redis_cluster: settings.redis_cluster.unwrap_or(false),
         shard_ports: settings.shard_ports.map(|base| base.0),
         unix_socket: settings.unix_socket.as_ref().map(|path| UnixSocket {
@@ -71,12 +72,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         admin: settings.admin.map(|address| address.0),
         log: settings.log.map_or(log_level(settings.verbose), |name| name.0),
         verbosity: settings.verbose.min(2),
-        permissions: Permissions {
-            cas: !settings.disable_cas.unwrap_or(false),
-            flush: !settings.disable_flush_all.unwrap_or(false),
-            shutdown: settings.enable_shutdown.unwrap_or(false),
-            dump: !settings.disable_dumping.unwrap_or(false),
-        },
+        permissions: permissions(&settings),
         prefix_delimiter: settings.prefix_delimiter.map(|delimiter| delimiter.0),
         notifications: notifications(&settings),
         pid_file: settings.pid_file,
@@ -98,6 +94,15 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
     notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
     Ok(Resolution { config, notes })
+}
+
+fn permissions(settings: &Settings) -> Permissions {
+    Permissions {
+        cas: !settings.disable_cas.unwrap_or(false),
+        flush: !settings.disable_flush_all.unwrap_or(false),
+        shutdown: settings.enable_shutdown.unwrap_or(false),
+        dump: !settings.disable_dumping.unwrap_or(false),
+    }
 }
 
 fn address_limits(settings: &Settings) -> AddressLimits {
@@ -163,6 +168,7 @@ fn addresses(settings: &Settings) -> Result<(Vec<IpAddr>, u16), CliError> {
     let unix_only = settings.unix_socket.is_some()
         && settings.listen.is_none()
         && settings.redis_port.is_none()
+        && settings.http_port.is_none()
         && settings.tls_port.is_none()
         && settings.shard_ports.is_none();
     Ok(match port {

@@ -59,6 +59,10 @@ pub struct Settings {
     /// Enable Redis Cluster mode on the Redis port, for clients that choose nodes by slots
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = NETWORK)]
     pub redis_cluster: Option<bool>,
+    /// An additional port that serves items over HTTP, at /cache/KEY [default: none]
+    #[arg(long, value_name = "PORT", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub http_port: Option<Port>,
     /// Base port for per-core ports: core i listens on base + i
     #[arg(long, value_name = "BASE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]

@@ -23,6 +23,8 @@ impl ListenerKind {
         Self { protocols: Protocols::All, transport: TransportKind::Plain, guarded: false };
     /// Redis' protocol only.
     pub const REDIS: Self = Self { protocols: Protocols::Redis, ..Self::PLAIN };
+    /// HTTP only.
+    pub const HTTP: Self = Self { protocols: Protocols::Http, ..Self::PLAIN };
     /// Every protocol, over TLS.
     pub const TLS: Self = Self { transport: TransportKind::Tls, ..Self::PLAIN };
 }
@@ -88,6 +90,7 @@ impl Config {
         let ports = [
             Some((self.port, Reach::Node, ListenerKind::PLAIN)),
             self.redis_port.map(|port| (port, Reach::Node, ListenerKind::REDIS)),
+            self.http_port.map(|port| (port, Reach::Node, ListenerKind::HTTP)),
             self.tls_port().map(|port| (port, Reach::Node, ListenerKind::TLS)),
             self.shard_port(core).map(|port| (port, Reach::Core, ListenerKind::PLAIN)),
         ];
@@ -126,6 +129,19 @@ impl Config {
 }
 
 impl Config {
+    /// The ports for clients that reach the whole node, but for that of HTTP.
+    fn other_ports(&self) -> impl Iterator<Item = u16> {
+        [Some(self.port), self.redis_port, self.tls_port()].into_iter().flatten()
+    }
+
+    fn check_http_port(&self) -> Result<(), ConfigError> {
+        let Some(port) = self.http_port else { return Ok(()) };
+        require(port != 0, || "HTTP port 0 cannot be listened on: omit it for none".into())?;
+        require(self.other_ports().all(|other| other != port), || {
+            format!("HTTP port {port} is in use for other clients: use another")
+        })
+    }
+
     /// Rejects addresses that cannot be listened on together.
     pub(super) fn check_addresses(&self) -> Result<(), ConfigError> {
         require(!self.listen.is_empty() || self.unix_socket.is_some(), || {
@@ -148,6 +164,7 @@ impl Config {
                 )
             })?;
         }
+        self.check_http_port()?;
         require(!self.redis_cluster || self.redis_port.is_some(), || {
             "Redis' cluster mode is that of the Redis port, but there is none: give one".into()
         })?;
@@ -173,7 +190,7 @@ impl Config {
                      base than {base}"
                 )
             })?;
-            for port in [Some(self.port), self.redis_port, self.tls_port()].into_iter().flatten() {
+            for port in self.other_ports().chain(self.http_port) {
                 require(port < base || port as usize > last, || {
                     format!(
                         "port {port} is also one of the shard ports {base} to {last}: use another \

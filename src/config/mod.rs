@@ -76,6 +76,8 @@ pub struct Config {
     pub port: u16,
     /// A TCP port of the listen addresses that speaks Redis' protocol only.
     pub redis_port: Option<u16>,
+    /// An additional port that serves items over HTTP.
+    pub http_port: Option<u16>,
     /// Whether that port shows Redis' cluster mode: clients are told which node answers for which slots. In
     /// a cluster the ring hash must be `slots`.
     pub redis_cluster: bool,
@@ -260,6 +262,7 @@ impl Default for Config {
             listen: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)],
             port: PORT,
             redis_port: None,
+            http_port: None,
             redis_cluster: false,
             shard_ports: None,
             unix_socket: None,

@@ -25,6 +25,9 @@ const UNSENT_BYTES_MAX: u32 = 128 << 10;
 const TOO_MANY: &[u8] = b"ERROR Too many open connections\r\n";
 /// The same in Redis' protocol.
 const TOO_MANY_FOR_REDIS: &[u8] = b"-ERR max number of clients reached\r\n";
+/// The same in HTTP.
+const TOO_MANY_FOR_HTTP: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\
+    Content-Length: 26\r\n\r\ntoo many open connections\n";
 
 /// A listening socket of one core.
 #[derive(Debug)]
@@ -104,6 +107,7 @@ pub(super) fn refuse(socket: &OwnedFd, kind: ListenerKind) {
     let words = match kind.protocols {
         Protocols::All => TOO_MANY,
         Protocols::Redis => TOO_MANY_FOR_REDIS,
+        Protocols::Http => TOO_MANY_FOR_HTTP,
     };
     let _ = socket2::SockRef::from(socket).send_with_flags(words, libc::MSG_DONTWAIT);
 }

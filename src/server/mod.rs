@@ -403,6 +403,7 @@ fn announce(node: &Node) {
         .iter()
         .map(|address| std::net::SocketAddr::new(*address, config.port).to_string())
         .chain(config.redis_port.iter().map(|port| format!("port {port} for Redis clients")))
+        .chain(config.http_port.iter().map(|port| format!("port {port} for HTTP")))
         .chain(config.tls_port().map(|port| format!("port {port} with TLS")))
         .chain(config.unix_socket.iter().map(|unix| unix.path.display().to_string()))
         .collect();

@@ -143,3 +143,31 @@ fn all_reads_may_be_stale_where_the_node_is_told_so() {
     assert_eq!(client.ask("mg key"), "HD X");
     assert_eq!(cluster.nodes[0].figure("stale_reads"), 1);
 }
+
+#[test]
+fn a_request_of_http_chooses_its_consistency_and_hears_of_replicas() {
+    let flags = [&THREE_COPIES[..], &["--http-port", "8310"]].concat();
+    let Some(mut cluster) = Cluster::form(3, &flags) else { return };
+    let socket = std::net::TcpStream::connect((cluster.nodes[0].address().ip(), 8310));
+    let mut client = Client::new(socket.expect("it listens"));
+    let mut ask = |method: &str, consistency: &str| {
+        let line = format!("{method} /cache/key?consistency={consistency}");
+        let answer = crate::live::http::ask(&mut client, &line, "", b"");
+        (
+            answer.status,
+            answer.number("Ringlane-Replicas"),
+            answer.field("Ringlane-Stale").is_some(),
+        )
+    };
+    assert_eq!(ask("PUT", "all"), (204, Some(3), false));
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    assert_eq!(ask("GET", "all"), (503, None, false));
+    assert_eq!(ask("GET", "stale"), (200, Some(2), false));
+    cluster.nodes[1].kill();
+    cluster.wait_state(1, "dead");
+    assert_eq!(ask("GET", "default"), (503, None, false));
+    assert_eq!(ask("GET", "stale"), (200, Some(1), true));
+    assert_eq!(ask("GET", "one"), (200, Some(1), false));
+    assert_eq!(ask("DELETE", "stale"), (503, None, false));
+}

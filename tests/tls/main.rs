@@ -301,3 +301,31 @@ fn a_certificate_gives_the_rights_of_its_user_and_no_more() {
         redis.expect(resp::command(&["RESET"]), "\r\n+RESET\r\n");
     }
 }
+
+#[test]
+fn a_certificate_logs_in_over_http_and_counts_against_the_quota_of_its_user() {
+    let authority = Authority::new();
+    let rules = "users.alice.rules = '~own +@read +stats connections=1'\nusers.bob.rules = ''";
+    let (users, file) = (authority.write("users.toml", rules), authority.file());
+    let [items, admin] = [free_port(), free_port()];
+    let flags = format!(
+        "-Z --admin-tls --admin 127.0.0.1:{admin} --http-port {items} --tls-ca {file} \
+         --auth-file {users} --tls-user san"
+    );
+    let flags: Vec<&str> = flags.split(' ').collect();
+    let Some(scene) = Scene::start(&authority.issue("node"), &flags) else { return };
+    let config = |name| authority.client(&TLS13, Some(&authority.issue(name)));
+    for (name, port, page, status) in [
+        ("alice", admin, "/metrics", "200"),
+        ("bob", admin, "/metrics", "403"),
+        ("carol", admin, "/metrics", "401"),
+        ("bob", items, "/cache/own", "403"),
+        ("carol", items, "/cache/own", "401"),
+    ] {
+        let mut client = TlsClient::connect(port, "node", &config(name));
+        client.expect(format!("GET {page} HTTP/1.0\r\n\r\n"), format!("HTTP/1.1 {status}"));
+    }
+    let mut only = TlsClient::connect(items, "node", &config("alice"));
+    only.expect("GET /cache/own HTTP/1.1\r\n\r\n", "HTTP/1.1 404");
+    assert!(!scene.connect(&config("alice")).is_served());
+}

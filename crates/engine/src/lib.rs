@@ -340,7 +340,8 @@ impl Engine {
                 return Progress { consumed: at, stop };
             }
             if at == input.len() {
-                return Progress { consumed: at, stop: Stop::NeedInput };
+                let stop = if session.decoder.has_ended() { Stop::Close } else { Stop::NeedInput };
+                return Progress { consumed: at, stop };
             }
             let quantum = session.quantum.max(0) as usize;
             let room = self.pipeline_room(&session.pipeline, outbox).min(quantum);

@@ -225,7 +225,7 @@ impl Engine {
                     let bytes = *bytes;
                     session.upcoming = Upcoming::Request;
                     *at += session.drop_body(bytes, rest.len());
-                    if *at == input.len() {
+                    if matches!(session.upcoming, Upcoming::Refused(_)) {
                         return Some(Stop::NeedInput);
                     }
                     continue;

@@ -8,7 +8,7 @@
 use super::resp::{self, RESP_COMMANDS};
 use super::text::meta;
 use super::{
-    Decoder, MEMCACHED_COMMANDS, MemcachedCommand, Output, Reply, ReplyForm, compact,
+    Decoder, MEMCACHED_COMMANDS, MemcachedCommand, Output, Reply, ReplyForm, compact, http,
     memcached_binary, text,
 };
 use ringlane_types::data::{Data, DataItem};
@@ -16,11 +16,12 @@ use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 /// The protocols, in the order of their tables.
-pub const PROTOCOLS: [&str; 4] = ["text", "binary", "compact", "redis"];
+pub const PROTOCOLS: [&str; 5] = ["text", "binary", "compact", "redis", "http"];
 const TEXT: usize = 0;
 const BINARY: usize = 1;
 const COMPACT: usize = 2;
 const REDIS: usize = 3;
+const HTTP: usize = 4;
 
 /// The codes with which errors begin: Redis', then memcached's. The last one stands for any other.
 pub(crate) const ERROR_CODES: [&str; 13] = [
@@ -95,6 +96,7 @@ fn place(form: &ReplyForm) -> (usize, u8) {
         ReplyForm::MemcachedBinary(form) => (BINARY, form.opcode()),
         ReplyForm::Compact(form) => (COMPACT, form.opcode as u8),
         ReplyForm::Resp(form) => (REDIS, form.command as u8),
+        ReplyForm::Http(form) => (HTTP, form.command as u8),
     }
 }
 
@@ -142,6 +144,10 @@ impl CommandStats {
             ReplyForm::Resp(form) => {
                 calls[REDIS][form.command as usize] += u64::from(!form.is_further_key());
                 resp::encode(form, reply, response, now, out);
+            }
+            ReplyForm::Http(form) => {
+                calls[HTTP][form.command as usize] += 1;
+                http::encode(form, reply, response, now, out);
             }
         }
     }
@@ -193,6 +199,8 @@ impl CommandStats {
             Decoder::Compact(_) => {
                 (Some((COMPACT, answer[0])), (answer[2] != 0).then_some(MALFORMED))
             }
+            // `HTTP/1.1 4..`: a request that stands for no command.
+            Decoder::Http(_) => (None, (answer[9] == b'4').then_some(MALFORMED)),
             // What strangers say is no command.
             Decoder::Login(_) => (None, answer.starts_with(MALFORMED).then_some(answer)),
             Decoder::Text(_) | Decoder::Undecided | Decoder::Known(_) => {
@@ -369,7 +377,7 @@ pub struct Sample(Box<Table<u64>>);
 
 fn name(protocol: usize, code: usize) -> Option<&'static str> {
     Some(match protocol {
-        TEXT => MEMCACHED_COMMANDS.get(code)?.name,
+        TEXT | HTTP => MEMCACHED_COMMANDS.get(code)?.name,
         BINARY => memcached_binary::command_of(code as u8)?.spec().name,
         COMPACT => compact::Opcode::from_code(code as u8)?.spec().command.name,
         _ => RESP_COMMANDS.get(code)?.command.name,

@@ -27,6 +27,7 @@ mod command_names;
 pub mod command_stats;
 pub mod compact;
 mod gather;
+pub mod http;
 mod limits;
 mod line_buffer;
 mod login;
@@ -244,6 +245,8 @@ pub enum ReplyForm {
     MemcachedBinary(memcached_binary::MemcachedBinaryForm),
     /// Redis' protocol.
     Resp(resp::RespForm),
+    /// HTTP.
+    Http(http::HttpForm),
 }
 
 impl ReplyForm {
@@ -296,6 +299,7 @@ impl ReplyForm {
             ReplyForm::Meta(form) => form.command().spec(),
             ReplyForm::Compact(form) => &form.opcode.spec().command,
             ReplyForm::Resp(form) => &form.command.spec().command,
+            ReplyForm::Http(form) => form.command.spec(),
             ReplyForm::MemcachedBinary(form) => {
                 form.command().expect("an unknown command is refused").spec()
             }
@@ -307,6 +311,7 @@ impl ReplyForm {
     pub fn consistency(self, usual: Consistency) -> Consistency {
         match self {
             ReplyForm::Compact(form) => form.consistency(),
+            ReplyForm::Http(form) => form.consistency,
             ReplyForm::Resp(form) if form.is_relaxed() => Consistency::One,
             _ => usual,
         }
@@ -366,6 +371,8 @@ pub enum Decoder {
     Compact(compact::CompactDecoder),
     /// Redis: `*`, which begins no command of memcached.
     Resp(resp::RespDecoder),
+    /// HTTP, on a port of its own.
+    Http(http::HttpDecoder),
     /// Any other, until the client has logged in.
     Login(login::LoginDecoder),
     /// No byte has arrived yet from a client that need not log in to be this user.
@@ -380,6 +387,8 @@ pub enum Protocols {
     All,
     /// Redis' protocol.
     Redis,
+    /// HTTP.
+    Http,
 }
 
 impl Decoder {
@@ -400,6 +409,7 @@ impl Decoder {
                     Database::FIRST => return decoder.next(input, context),
                     database => return decoder.next(input, context).in_database(database),
                 },
+                Decoder::Http(decoder) => return decoder.next(input, context),
                 Decoder::Undecided | Decoder::Login(_) | Decoder::Known(_) => {
                     if let Some(step) = self.begin(input, context) {
                         return step;
@@ -432,9 +442,17 @@ impl Decoder {
     /// Undoes the last step, of which nothing was consumed: the next one is the same.
     #[inline]
     pub fn take_back(&mut self) {
-        if let Decoder::Resp(decoder) = self {
-            decoder.take_back();
+        match self {
+            Decoder::Resp(decoder) => decoder.take_back(),
+            Decoder::Http(decoder) => decoder.take_back(),
+            _ => {}
         }
+    }
+
+    /// Whether the connection is to be closed although nothing more arrives.
+    #[inline]
+    pub fn has_ended(&self) -> bool {
+        matches!(self, Decoder::Http(decoder) if decoder.has_ended())
     }
 
     /// The database of the connection's requests.
@@ -466,6 +484,7 @@ pub fn encode(reply: &Reply<'_>, response: &Response<'_>, now: Instant, out: &mu
         ReplyForm::Compact(form) => compact::encode(form, reply, response, now, out),
         ReplyForm::MemcachedBinary(form) => memcached_binary::encode(form, reply, response, out),
         ReplyForm::Resp(form) => resp::encode(form, reply, response, now, out),
+        ReplyForm::Http(form) => http::encode(form, reply, response, now, out),
     }
 }
 
@@ -484,6 +503,7 @@ pub fn encode_admin(reply: &Reply<'_>, answer: AdminAnswer, out: &mut impl Outpu
         ReplyForm::Compact(form) => compact::encode_admin(form, answer, out),
         ReplyForm::MemcachedBinary(form) => memcached_binary::encode_admin(form, answer, out),
         ReplyForm::Resp(_) => resp::encode_admin(answer, out),
+        ReplyForm::Http(form) => http::encode_admin(form, answer, out),
         ReplyForm::Text(_) | ReplyForm::Meta(_) => text::encode_admin(reply, answer, out),
     }
 }
@@ -493,7 +513,7 @@ pub fn encode_stat(reply: &Reply<'_>, name: &[u8], value: &[u8], out: &mut impl 
     match reply.form {
         ReplyForm::Compact(form) => compact::encode_stat(form, name, value, out),
         ReplyForm::MemcachedBinary(form) => memcached_binary::encode_stat(form, name, value, out),
-        ReplyForm::Resp(_) => unreachable!("{NO_STATS}"),
+        ReplyForm::Resp(_) | ReplyForm::Http(_) => unreachable!("{NO_STATS}"),
         ReplyForm::Text(_) | ReplyForm::Meta(_) => {
             for part in [b"STAT ", name, b" ", value, b"\r\n"] {
                 out.bytes(part);
@@ -507,7 +527,7 @@ pub fn encode_stats_end(reply: &Reply<'_>, out: &mut impl Output) {
     match reply.form {
         ReplyForm::Compact(form) => compact::encode_stats_end(form, out),
         ReplyForm::MemcachedBinary(form) => memcached_binary::encode_stats_end(form, out),
-        ReplyForm::Resp(_) => unreachable!("{NO_STATS}"),
+        ReplyForm::Resp(_) | ReplyForm::Http(_) => unreachable!("{NO_STATS}"),
         ReplyForm::Text(_) | ReplyForm::Meta(_) => out.bytes(b"END\r\n"),
     }
 }
@@ -521,8 +541,8 @@ pub fn encode_stats_text(reply: &Reply<'_>, text: &[u8], out: &mut impl Output) 
             encode_stats_end(reply, out);
         }
         ReplyForm::Text(_) | ReplyForm::Meta(_) => out.bytes(text),
-        ReplyForm::Resp(_) => unreachable!("{NO_STATS}"),
+        ReplyForm::Resp(_) | ReplyForm::Http(_) => unreachable!("{NO_STATS}"),
     }
 }
 
-const NO_STATS: &str = "Redis' protocol has INFO in place of memcached's statistics";
+const NO_STATS: &str = "Redis' protocol and HTTP do not ask for memcached's statistics";

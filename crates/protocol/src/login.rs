@@ -11,9 +11,11 @@
 //! | classic binary | SASL with the mechanism PLAIN | an error and the end, but for VERSION |
 //! | compact binary | HELLO with both | an error and the end |
 //! | Redis | AUTH, HELLO | an error, but for QUIT and RESET |
+//! | HTTP | the field Authorization, in every request | 401 |
 
 use std::sync::Arc;
 
+use crate::http::HttpDecoder;
 use crate::login_step::LoginStep;
 use crate::{Context, Decoder, Protocols, ReplyForm, Step, compact, memcached_binary, resp, text};
 use ringlane_types::users::User;
@@ -90,6 +92,8 @@ impl Decoder {
             Protocols::All => Decoder::Undecided,
             Protocols::Redis if guarded => resp_decoder(),
             Protocols::Redis => Decoder::Resp(Default::default()),
+            Protocols::Http if guarded => Decoder::Http(HttpDecoder::guarded(false)),
+            Protocols::Http => Decoder::Http(Default::default()),
         }
     }
 
@@ -98,6 +102,7 @@ impl Decoder {
         match self {
             Decoder::Login(_) => true,
             Decoder::Resp(decoder) => decoder.is_stranger(),
+            Decoder::Http(decoder) => decoder.is_stranger(),
             _ => false,
         }
     }
@@ -109,6 +114,7 @@ impl Decoder {
             (Decoder::Resp(decoder), ReplyForm::Resp(form)) => {
                 decoder.admit(user, form, client_name)
             }
+            (Decoder::Http(decoder), _) => decoder.admit(),
             _ => unreachable!("it knows no command that logs in"),
         }
     }
@@ -118,6 +124,7 @@ impl Decoder {
         match protocols {
             Protocols::All => Decoder::Known(user),
             Protocols::Redis => Decoder::Resp(resp::RespDecoder::of_user(user)),
+            Protocols::Http => Decoder::Http(HttpDecoder::guarded(true)),
         }
     }
 }

@@ -573,6 +573,18 @@ impl Consistency {
         }
     }
 
+    /// The consistency that clients call so.
+    pub fn named(name: &[u8]) -> Option<Self> {
+        match name {
+            b"default" => Some(Self::Configured),
+            b"one" => Some(Self::One),
+            b"quorum" => Some(Self::Quorum),
+            b"all" => Some(Self::All),
+            b"stale" => Some(Self::Stale),
+            _ => None,
+        }
+    }
+
     /// Whether it asks for the quorums of the cluster.
     pub const fn is_configured(self) -> bool {
         matches!(self, Self::Configured | Self::Stale)

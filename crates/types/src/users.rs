@@ -36,7 +36,15 @@ impl fmt::Debug for Credentials<'_> {
     }
 }
 
-impl Credentials<'_> {
+impl<'b> Credentials<'b> {
+    /// Those of `USER:PASSWORD`, as HTTP has them, or of the default user's password alone.
+    pub fn of_login(login: &'b [u8]) -> Self {
+        match login.iter().position(|&byte| byte == b':') {
+            Some(colon) => Self { user: &login[..colon], password: &login[colon + 1..] },
+            None => Self { user: DEFAULT_USER, password: login },
+        }
+    }
+
     /// What is kept of them while a client waits for their verification.
     pub fn attempt(&self) -> Attempt {
         let user = &self.user[..self.user.len().min(NAME_BYTES_MAX + 1)];

@@ -13,7 +13,7 @@ use crate::server::audit::AuditEvent;
 use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
 use ringlane_protocol::MemcachedCommand;
 use ringlane_types::log_limiter::LogKind;
-use ringlane_types::users::{Credentials, DEFAULT_USER, User};
+use ringlane_types::users::{Credentials, User};
 
 /// What its connection tells about a client.
 pub(super) struct Visitor<'c> {
@@ -66,10 +66,7 @@ impl Admin {
 
     /// The user of `USER:PASSWORD`, or of the default user's password alone.
     async fn log_in(&self, login: &[u8], source: IpAddr) -> Option<Arc<User>> {
-        let credentials = match memchr::memchr(b':', login) {
-            Some(colon) => Credentials { user: &login[..colon], password: &login[colon + 1..] },
-            None => Credentials { user: DEFAULT_USER, password: login },
-        };
+        let credentials = Credentials::of_login(login);
         let node = &self.node;
         let mut outcome = node.logins()?.check(&credentials, Some(source), node.clock.now());
         if outcome.is_none() {

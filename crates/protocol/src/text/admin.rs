@@ -129,15 +129,9 @@ fn flush_all<'b>(mut tokens: Tokens<'b>, noreply: bool, now: Instant) -> Outcome
 
 /// `consistency one|quorum|all|stale|default [noreply]`.
 fn consistency<'b>(mut tokens: Tokens<'b>) -> Outcome<'b> {
-    use ringlane_types::request::Consistency::*;
-    Ok(AdminCommand::SetConsistency(match tokens.next() {
-        Some(b"one") => One,
-        Some(b"quorum") => Quorum,
-        Some(b"all") => All,
-        Some(b"stale") => Stale,
-        Some(b"default") => Configured,
-        _ => return Err(Refusal::Line(b"CLIENT_ERROR use one, quorum, all, stale or default\r\n")),
-    }))
+    let chosen = tokens.next().and_then(ringlane_types::request::Consistency::named);
+    let usage = Refusal::Line(b"CLIENT_ERROR use one, quorum, all, stale or default\r\n");
+    chosen.map(AdminCommand::SetConsistency).ok_or(usage)
 }
 
 /// `verbosity <level> [noreply]`.

@@ -19,7 +19,7 @@ use crate::server::net_ring::Token;
 use ringlane_engine::Denied;
 use ringlane_protocol::admin_command::AdminAnswer;
 use ringlane_protocol::resp::AclQuery;
-use ringlane_protocol::{Reply, ReplyForm, is_command};
+use ringlane_protocol::{Decoder, Reply, ReplyForm, is_command};
 use ringlane_types::data::DataWriter;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::{Attempt, Credentials, DEFAULT_USER, LoginRefusal, User};
@@ -104,10 +104,14 @@ impl CoreState {
         };
         self.counters.auth_errors += 1;
         self.node.note_refused_login(&login.attempt.user, login.source, refusal);
-        match (refusal, login.form) {
-            (LoginRefusal::OverQuota, ReplyForm::Resp(_)) => CommandPlan::Data(OVER_QUOTA.into()),
-            _ => CommandPlan::Answer(AdminAnswer::LoginRefused),
+        match (refusal, &mut self.connections.at(login.token.index).session.decoder) {
+            (LoginRefusal::OverQuota, Decoder::Resp(_)) => {
+                return CommandPlan::Data(OVER_QUOTA.into());
+            }
+            (LoginRefusal::OverQuota, Decoder::Http(decoder)) => decoder.refuse_for_quota(),
+            _ => {}
         }
+        CommandPlan::Answer(AdminAnswer::LoginRefused)
     }
 
     /// Acts on what other threads have found out about users and passwords since the last turn.
@@ -130,11 +134,12 @@ impl CoreState {
         let is_current =
             |user: &User| logins.users().named(&user.name).is_some_and(|it| **it == *user);
         for index in 0..self.connections.slots() {
-            if let Some(connection) = self.connections.get_mut(index)
-                && !connection.session.user().is_none_or(is_current)
-            {
+            let Some(connection) = self.connections.get_mut(index) else { continue };
+            if !connection.session.user().is_none_or(is_current) {
                 connection.abort();
                 self.agenda.mark_dirty(connection);
+            } else if let Decoder::Http(decoder) = &mut connection.session.decoder {
+                decoder.forget_password();
             }
         }
     }

@@ -1,0 +1,226 @@
+//! Requests to steps.
+//!
+//! Each request says who makes it, since a proxy sends those of many users over one connection. One whose
+//! credentials are not those of the last is preceded by a login. That step, and `100 Continue`, consume nothing:
+//! the request is read again afterwards.
+
+use base64ct::{Base64, Encoding};
+
+use super::encode::refusal_bytes;
+use super::head::Head;
+use super::route::route;
+use super::{Framing, HttpForm, Persistence, Refusal};
+use crate::{AdminCommand, Answer, Context, MemcachedCommand, Reply, ReplyForm, Step};
+use ringlane_types::request::{Body, Consistency, Operation};
+use ringlane_types::users::Credentials;
+
+const UNAUTHORIZED: Refusal = Refusal::new(
+    "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"ringlane\", charset=\"UTF-8\"",
+    "log in as a user of this node, by Basic or by Bearer USER:PASSWORD",
+);
+
+const OVER_QUOTA: Refusal =
+    Refusal::new("429 Too Many Requests", "this user has too many connections or requests");
+
+/// State of one connection's decoder.
+#[derive(Debug, Default)]
+pub struct HttpDecoder {
+    stage: Stage,
+    /// The stage before the last step.
+    before: Stage,
+    /// `None` where nobody has to log in.
+    guard: Option<Box<Guard>>,
+}
+
+/// How far the request at the start of the input has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    New,
+    /// A login was asked for, and nobody has been admitted since.
+    LoggingIn,
+    /// The login was right, but its user may have no more.
+    OverQuota,
+    /// The client has been told to send its body.
+    Continued,
+    /// The last request has been taken.
+    Ended,
+}
+
+/// Who is logged in.
+#[derive(Debug)]
+struct Guard {
+    admitted: Admitted,
+    /// The hash of the field that the last login was asked for with.
+    offered: Option<blake3::Hash>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Admitted {
+    Nobody,
+    /// The user whom the client's certificate names.
+    Certified,
+    /// The user of the Authorization field with this hash.
+    Field(blake3::Hash),
+    /// The same, who has to prove it again.
+    Formerly,
+}
+
+impl HttpDecoder {
+    /// The decoder of a client that has to log in, unless a certificate has done that for it.
+    pub(crate) fn guarded(is_certified: bool) -> Self {
+        let admitted = if is_certified { Admitted::Certified } else { Admitted::Nobody };
+        Self { guard: Some(Box::new(Guard { admitted, offered: None })), ..Self::default() }
+    }
+
+    pub(crate) fn is_stranger(&self) -> bool {
+        self.guard.as_ref().is_some_and(|guard| guard.admitted == Admitted::Nobody)
+    }
+
+    /// The last login has succeeded.
+    pub(crate) fn admit(&mut self) {
+        let guard = self.guard.as_mut().expect("it has asked for a login");
+        assert!(self.stage == Stage::LoggingIn, "nothing is read while a login is verified");
+        guard.admitted = Admitted::Field(guard.offered.take().expect("it has offered a field"));
+        self.stage = Stage::New;
+    }
+
+    /// The last login is refused for the quota of its user.
+    pub fn refuse_for_quota(&mut self) {
+        assert!(self.stage == Stage::LoggingIn, "nothing is read while a login is verified");
+        self.stage = Stage::OverQuota;
+    }
+
+    /// Has the next request verified like a first one: passwords may have changed.
+    pub fn forget_password(&mut self) {
+        if let Some(guard) = &mut self.guard
+            && matches!(guard.admitted, Admitted::Field(_))
+        {
+            guard.admitted = Admitted::Formerly;
+        }
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.stage == Stage::Ended
+    }
+
+    pub(crate) fn take_back(&mut self) {
+        self.stage = self.before;
+    }
+
+    /// Takes the next step from `input`.
+    #[inline(never)]
+    pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        if self.has_ended() {
+            return Step::Close;
+        }
+        self.before = self.stage;
+        let head = match Head::parse(input) {
+            Ok(Some(head)) => head,
+            Ok(None) => return Step::Incomplete,
+            Err(refusal) => return self.refuse(&Head::default(), refusal, context),
+        };
+        if let Some(step) = self.log_in(&head, context) {
+            return step;
+        }
+        self.request(&head, &input[head.bytes..], context)
+    }
+
+    /// The step that a request needs first, or its refusal; `None` if its user is the one logged in.
+    fn log_in<'b>(&mut self, head: &Head<'b>, context: &Context<'b>) -> Option<Step<'b>> {
+        let guard = self.guard.as_mut()?;
+        let hash = head.authorization.map(blake3::hash);
+        if guard.admitted == hash.map_or(Admitted::Certified, Admitted::Field) {
+            return None;
+        }
+        if self.stage == Stage::OverQuota {
+            return Some(self.refuse(head, OVER_QUOTA, context));
+        }
+        let offered = head.authorization.filter(|_| self.stage != Stage::LoggingIn);
+        let Some(credentials) = offered.and_then(|field| credentials(field, context)) else {
+            return Some(self.refuse(head, UNAUTHORIZED, context));
+        };
+        (guard.offered, self.stage) = (hash, Stage::LoggingIn);
+        let (command, consistency) = (MemcachedCommand::Noop, Consistency::Configured);
+        let form = HttpForm { command, consistency, replicas: 0, framing: head.framing };
+        Some(Step::Admin {
+            consumed: 0,
+            command: AdminCommand::LogIn { credentials, client_name: None },
+            reply: Reply::plain(ReplyForm::Http(form)),
+        })
+    }
+
+    fn request<'b>(&mut self, head: &Head<'b>, body: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        let (mut request, mut reply) = match route(head, context) {
+            Ok(routed) => routed,
+            Err(refusal) => return self.refuse(head, refusal, context),
+        };
+        let (mut consumed, mut framing, mut skip) = (head.bytes, head.framing, 0);
+        if let Operation::Store(store) = &mut request.operation {
+            if !context.limits.item_fits(request.key.len(), 0, head.body_bytes) {
+                store.value = Body::Refused(head.body_bytes);
+                (framing, skip) = head.without_body();
+                if let ReplyForm::Http(form) = &mut reply.form {
+                    form.framing = framing;
+                }
+            } else if head.expects_continue && self.stage != Stage::Continued {
+                self.stage = Stage::Continued;
+                let answer = Answer::Bytes(b"HTTP/1.1 100 Continue\r\n\r\n");
+                return Step::Answer { consumed: 0, answer, skip: 0 };
+            } else if let Some(value) = body.get(..head.body_bytes as usize) {
+                store.value = Body::Bytes(value);
+                consumed += value.len();
+            } else if head.body_bytes >= context.limits.body_bytes_streamed.into() {
+                self.end_request(framing);
+                let value_bytes = head.body_bytes as u32;
+                return Step::StoreHeader {
+                    consumed,
+                    request,
+                    reply,
+                    value_bytes,
+                    trailer_bytes: 0,
+                };
+            } else {
+                return Step::Incomplete;
+            }
+        }
+        self.end_request(framing);
+        Step::Request { consumed, request, reply, skip }
+    }
+
+    #[cold]
+    fn refuse<'b>(&mut self, head: &Head<'_>, refusal: Refusal, context: &Context<'b>) -> Step<'b> {
+        let (framing, skip) = head.without_body();
+        self.end_request(framing);
+        let answer = Answer::Bytes(refusal_bytes(refusal, framing, context.scratch));
+        Step::Answer { consumed: head.bytes.max(1), answer, skip }
+    }
+
+    fn end_request(&mut self, framing: Framing) {
+        let ends = framing.persistence == Persistence::Close;
+        self.stage = if ends { Stage::Ended } else { Stage::New };
+    }
+}
+
+impl Head<'_> {
+    /// How a request is answered whose body is not wanted, and the bytes to drop. A client that waits to be asked
+    /// for its body may send it or not, so nothing behind it could be understood.
+    fn without_body(&self) -> (Framing, u64) {
+        match self.expects_continue && self.body_bytes > 0 {
+            true => (Framing { persistence: Persistence::Close, ..self.framing }, 0),
+            false => (self.framing, self.body_bytes),
+        }
+    }
+}
+
+/// What an Authorization field says: `USER:PASSWORD`, by the scheme Basic (RFC 7617) or as a Bearer token (RFC 6750).
+fn credentials<'b>(field: &'b [u8], context: &Context<'b>) -> Option<Credentials<'b>> {
+    let (scheme, token) = field.split_at(memchr::memchr(b' ', field)?);
+    let token = token.trim_ascii_start();
+    let login = if scheme.eq_ignore_ascii_case(b"basic") {
+        Base64::decode(token, context.scratch.alloc_slice_fill_copy(token.len(), 0)).ok()?
+    } else {
+        scheme.eq_ignore_ascii_case(b"bearer").then_some(token)?
+    };
+    Some(Credentials::of_login(login))
+}

@@ -1,0 +1,101 @@
+//! The head of a request: where it ends, and the fields that matter.
+//!
+//! Whatever could make a proxy and this node disagree about the end of a request is refused, and ends the
+//! connection (RFC 9112, section 6.3).
+
+use super::{Framing, Persistence, Refusal};
+
+/// Longest head in bytes.
+pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
+/// Most fields of a head.
+const FIELDS_MAX: usize = 64;
+
+const MALFORMED: Refusal = Refusal::bad_request("not a valid HTTP/1 request");
+const TOO_LARGE: Refusal = Refusal::new(
+    "431 Request Header Fields Too Large",
+    "the head of a request has at most 8 KiB and 64 fields",
+);
+const CHUNKED: Refusal =
+    Refusal::new("411 Length Required", "send a Content-Length instead of a Transfer-Encoding");
+
+/// A head that has arrived.
+#[derive(Debug, Default)]
+pub(super) struct Head<'b> {
+    /// Its length.
+    pub bytes: usize,
+    pub method: &'b str,
+    /// The path, with a query if there is one.
+    pub target: &'b [u8],
+    pub framing: Framing,
+    pub body_bytes: u64,
+    /// Whether the client waits for `100 Continue` before it sends the body.
+    pub expects_continue: bool,
+    /// Whether a web page sends it: browsers name its origin.
+    pub has_origin: bool,
+    pub authorization: Option<&'b [u8]>,
+    pub if_match: Option<&'b [u8]>,
+    pub if_none_match: Option<&'b [u8]>,
+    pub ttl: Option<&'b [u8]>,
+}
+
+impl<'b> Head<'b> {
+    /// The head at the start of `input`; `None` until it is complete.
+    ///
+    /// # Errors
+    /// The answer to an invalid one, behind which nothing can be understood.
+    pub(super) fn parse(input: &'b [u8]) -> Result<Option<Self>, Refusal> {
+        let allowed = &input[..input.len().min(HEAD_BYTES_MAX)];
+        let mut fields = [const { std::mem::MaybeUninit::uninit() }; FIELDS_MAX];
+        let mut request = httparse::Request::new(&mut []);
+        let bytes = match request.parse_with_uninit_headers(allowed, &mut fields) {
+            Ok(httparse::Status::Complete(bytes)) => bytes,
+            Ok(httparse::Status::Partial) if allowed.len() < HEAD_BYTES_MAX => return Ok(None),
+            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+                return Err(TOO_LARGE);
+            }
+            Err(_) => return Err(MALFORMED),
+        };
+        let (method, target) = request.method.zip(request.path).ok_or(MALFORMED)?;
+        let is_current = request.version == Some(1);
+        let persistence = if is_current { Persistence::Open } else { Persistence::Close };
+        let framing = Framing { omits_body: method == "HEAD", persistence };
+        let mut head =
+            Self { bytes, method, target: target.as_bytes(), framing, ..Self::default() };
+        let (mut length, mut connection) = (None, None);
+        for &httparse::Header { name, value } in request.headers.iter() {
+            let is = |known: &str| name.eq_ignore_ascii_case(known);
+            let place = match () {
+                () if is("content-length") => &mut length,
+                () if is("connection") => &mut connection,
+                () if is("authorization") => &mut head.authorization,
+                () if is("if-match") => &mut head.if_match,
+                () if is("if-none-match") => &mut head.if_none_match,
+                () if is("ringlane-ttl") => &mut head.ttl,
+                () if is("transfer-encoding") => return Err(CHUNKED),
+                () => {
+                    head.has_origin |= is("origin");
+                    head.expects_continue |= is_current && is("expect");
+                    continue;
+                }
+            };
+            if place.replace(value).is_some() {
+                return Err(Refusal::bad_request("a field is given twice"));
+            }
+        }
+        head.body_bytes = length.map_or(Some(0), number).ok_or(MALFORMED)?;
+        let options = || connection.unwrap_or_default().split(|&byte| byte == b',');
+        let has = |wanted: &[u8]| options().any(|it| it.trim_ascii().eq_ignore_ascii_case(wanted));
+        if has(b"close") {
+            head.framing.persistence = Persistence::Close;
+        } else if !is_current && has(b"keep-alive") {
+            head.framing.persistence = Persistence::KeepAlive;
+        }
+        Ok(Some(head))
+    }
+}
+
+/// A number of digits alone.
+pub(super) fn number(digits: &[u8]) -> Option<u64> {
+    digits.first().filter(|first| first.is_ascii_digit())?;
+    std::str::from_utf8(digits).ok()?.parse().ok()
+}

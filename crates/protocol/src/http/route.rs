@@ -1,0 +1,195 @@
+//! What a request asks for: its method, path, parameters and conditions as an operation on one key.
+
+use bumpalo::Bump;
+
+use super::head::{Head, number};
+use super::{HttpForm, Refusal};
+use crate::{Context, MemcachedCommand, Reply, ReplyForm};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{
+    Arithmetic, Consistency, Delete, Get, Operation, Request, Store, StoreMode,
+};
+use ringlane_types::time::Deadline;
+
+const NO_PAGE: Refusal =
+    Refusal::new("404 Not Found", "no such page: use /cache/KEY or /cache/KEY/incr");
+const NO_METHOD: Refusal = Refusal::new(
+    "405 Method Not Allowed\r\nAllow: GET, HEAD, PUT, DELETE",
+    "use GET, HEAD, PUT or DELETE, or POST with /cache/KEY/incr",
+);
+const FROM_PAGE: Refusal = Refusal::new("403 Forbidden", "web pages may not use the cache");
+const BAD_CONDITION: Refusal = Refusal::bad_request(
+    "If-Match takes one ETag, with PUT also *; If-None-Match one with GET and HEAD, * with PUT",
+);
+const BAD_TTL: Refusal =
+    Refusal::bad_request("a TTL is whole seconds up to 4294967295, and goes with PUT or incr");
+const BAD_DELTA: Refusal = Refusal::bad_request("by is a whole number, and goes with incr");
+
+/// The parameters of a request.
+#[derive(Default)]
+struct Parameters {
+    consistency: Consistency,
+    deadline: Option<Deadline>,
+    /// An amount, and whether it is subtracted.
+    delta: Option<(u64, bool)>,
+}
+
+/// The request that `head` stands for; a store has no value yet.
+///
+/// # Errors
+/// The answer to one that asks for nothing known.
+pub(super) fn route<'b>(
+    head: &Head<'b>,
+    context: &Context<'b>,
+) -> Result<(Request<'b>, Reply<'b>), Refusal> {
+    if head.has_origin {
+        return Err(FROM_PAGE);
+    }
+    let (path, query) = split(without_host(head.target), b'?');
+    let key = path.strip_prefix(b"/cache/").ok_or(NO_PAGE)?;
+    let parameters = Parameters::read(query, head, context)?;
+    let (key, (command, operation)) = match head.method {
+        "GET" | "HEAD" => (key, read(head)?),
+        "PUT" => (key, store(head, &parameters)?),
+        "DELETE" => (key, delete(head)?),
+        "POST" => (key.strip_suffix(b"/incr").ok_or(NO_METHOD)?, count(head, &parameters)?),
+        _ => return Err(NO_METHOD),
+    };
+    let key = Some(unescape(key, context.scratch)?).filter(|key| !key.is_empty()).ok_or(NO_PAGE)?;
+    let counts = matches!(operation, Operation::Arithmetic(_));
+    let stores = matches!(operation, Operation::Store(_));
+    if parameters.deadline.is_some() && !(stores || counts) {
+        return Err(BAD_TTL);
+    } else if parameters.delta.is_some() && !counts {
+        return Err(BAD_DELTA);
+    } else if head.body_bytes > 0 && !stores {
+        return Err(Refusal::bad_request("only PUT takes a body"));
+    }
+    let consistency = parameters.consistency;
+    let (reads, writes) = context.limits.quorums[consistency as usize];
+    let replicas = if command == MemcachedCommand::Get { reads } else { writes };
+    let form = ReplyForm::Http(HttpForm { command, consistency, replicas, framing: head.framing });
+    // Anything but one of our tags matches nothing.
+    let known = head.if_none_match.filter(|tag| *tag == b"*" || token(tag).is_ok());
+    let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
+    Ok((request, Reply { form, key: b"", tail: known.unwrap_or_default() }))
+}
+
+type Asked<'b> = (MemcachedCommand, Operation<'b>);
+
+fn read<'b>(head: &Head<'_>) -> Result<Asked<'b>, Refusal> {
+    if head.if_match.is_some() {
+        return Err(BAD_CONDITION);
+    }
+    let get = Get { omits_value: head.framing.omits_body, ..Get::default() };
+    Ok((MemcachedCommand::Get, Operation::Get(get)))
+}
+
+fn store<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refusal> {
+    let (command, mode, compare) = match (head.if_match, head.if_none_match) {
+        (None, None) => (MemcachedCommand::Set, StoreMode::Set, None),
+        (None, Some(b"*")) => (MemcachedCommand::Add, StoreMode::Add, None),
+        (Some(b"*"), None) => (MemcachedCommand::Replace, StoreMode::Replace, None),
+        (Some(tag), None) => (MemcachedCommand::Cas, StoreMode::Set, Some(token(tag)?)),
+        _ => return Err(BAD_CONDITION),
+    };
+    let deadline = parameters.deadline.unwrap_or(Deadline::NEVER);
+    let refusal_removes = command == MemcachedCommand::Set;
+    let store = Store { mode, compare, deadline, refusal_removes, ..Store::set(b"") };
+    Ok((command, Operation::Store(store)))
+}
+
+fn delete<'b>(head: &Head<'_>) -> Result<Asked<'b>, Refusal> {
+    let delete = Delete { compare: compared(head)?, ..Delete::default() };
+    Ok((MemcachedCommand::Delete, Operation::Delete(delete)))
+}
+
+/// A counter that does not exist is 0, and gets the TTL.
+fn count<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refusal> {
+    let (delta, decrement) = parameters.delta.unwrap_or((1, false));
+    let first = (if decrement { 0 } else { delta }, parameters.deadline.unwrap_or(Deadline::NEVER));
+    let compare = compared(head)?;
+    let create = compare.is_none().then_some(first);
+    let sum = Arithmetic { compare, create, ..Arithmetic::by(delta, decrement) };
+    let command = if decrement { MemcachedCommand::Decr } else { MemcachedCommand::Incr };
+    Ok((command, Operation::Arithmetic(sum)))
+}
+
+/// The token of If-Match, where that is the only condition there can be.
+fn compared(head: &Head<'_>) -> Result<Option<u64>, Refusal> {
+    match head.if_none_match {
+        Some(_) => Err(BAD_CONDITION),
+        None => head.if_match.map(token).transpose(),
+    }
+}
+
+/// The CAS token that an entity tag stands for.
+pub(super) fn token(tag: &[u8]) -> Result<u64, Refusal> {
+    let digits = tag.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
+    let token = digits.filter(|digits| digits.len() <= 20).and_then(number);
+    token.filter(|token| *token != 0).ok_or(BAD_CONDITION)
+}
+
+impl Parameters {
+    fn read(query: &[u8], head: &Head<'_>, context: &Context<'_>) -> Result<Self, Refusal> {
+        let deadline = |seconds| {
+            let seconds = number(seconds).filter(|seconds| *seconds <= u32::MAX.into());
+            seconds.map(|it| Deadline::from_ttl_millis(it * 1000, context.now)).ok_or(BAD_TTL)
+        };
+        let mut found = Self { deadline: head.ttl.map(deadline).transpose()?, ..Self::default() };
+        for parameter in query.split(|&byte| byte == b'&').filter(|it| !it.is_empty()) {
+            match split(parameter, b'=') {
+                (b"ttl", seconds) => found.deadline = Some(deadline(seconds)?),
+                (b"by", delta) => {
+                    let digits = delta.strip_prefix(b"-");
+                    let amount = number(digits.unwrap_or(delta)).ok_or(BAD_DELTA)?;
+                    found.delta = Some((amount, digits.is_some()));
+                }
+                (b"consistency", name) => {
+                    let help = "consistency is one, quorum, all, stale or default";
+                    found.consistency =
+                        Consistency::named(name).ok_or(Refusal::bad_request(help))?;
+                }
+                _ => {
+                    return Err(Refusal::bad_request("the parameters are ttl, by and consistency"));
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The path and query of a target, which a proxy may send as a whole URI.
+fn without_host(target: &[u8]) -> &[u8] {
+    let Some(rest) = target.strip_prefix(b"http://").or(target.strip_prefix(b"https://")) else {
+        return target;
+    };
+    &rest[memchr::memchr2(b'/', b'?', rest).unwrap_or(rest.len())..]
+}
+
+/// What stands before and behind the first `separator`.
+fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
+    memchr::memchr(separator, bytes).map_or((bytes, &[]), |at| (&bytes[..at], &bytes[at + 1..]))
+}
+
+/// Undoes percent-encoding. A stray `%` is refused, where libraries keep it: two spellings would name one key.
+fn unescape<'b>(escaped: &'b [u8], scratch: &'b Bump) -> Result<&'b [u8], Refusal> {
+    if !escaped.contains(&b'%') {
+        return Ok(escaped);
+    }
+    let key = scratch.alloc_slice_fill_copy(escaped.len(), 0);
+    let (mut bytes, mut length) = (escaped.iter(), 0);
+    while let Some(&byte) = bytes.next() {
+        let mut digit = || char::from(*bytes.next()?).to_digit(16);
+        key[length] = match byte {
+            b'%' => {
+                let help = "a % in a key is followed by two hexadecimal digits";
+                let (high, low) = digit().zip(digit()).ok_or(Refusal::bad_request(help))?;
+                (high << 4 | low) as u8
+            }
+            byte => byte,
+        };
+        length += 1;
+    }
+    Ok(&key[..length])
+}

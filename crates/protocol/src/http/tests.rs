@@ -1,0 +1,149 @@
+use bumpalo::Bump;
+use proptest::prelude::*;
+
+use super::head::HEAD_BYTES_MAX;
+use crate::pieces::{NOW, asked};
+use crate::{AdminCommand, Answer, Context, Decoder, Limits, Protocols, Step};
+use ringlane_types::hash::HashSecret;
+
+fn limits() -> Limits {
+    Limits { item_bytes_max: 200, body_bytes_streamed: 16, ..Limits::default() }
+}
+
+fn steps(input: &str, piece: usize) -> Vec<String> {
+    asked(Decoder::of(Protocols::Http, false), &limits(), input.as_bytes(), piece)
+}
+
+/// The next step, in a few words.
+fn next(decoder: &mut Decoder, input: &str) -> String {
+    let (scratch, hash_secret) = (&Bump::new(), &HashSecret::of_seed(1));
+    let context = Context { limits: &limits(), now: NOW, hash_secret, scratch };
+    match decoder.next(input.as_bytes(), &context) {
+        Step::Request { request, reply, .. } | Step::StoreHeader { request, reply, .. } => {
+            format!("{} {}", reply.form.command().name, request.key.escape_ascii())
+        }
+        Step::Answer { answer: Answer::Bytes(bytes), .. } => {
+            bytes[9..12].escape_ascii().to_string()
+        }
+        Step::Admin { command: AdminCommand::LogIn { credentials: it, .. }, .. } => {
+            format!("login {} {}", it.user.escape_ascii(), it.password.escape_ascii())
+        }
+        step => format!("{step:?}"),
+    }
+}
+
+fn request(line: &str, fields: &str) -> String {
+    let fields: String = fields.split_terminator('|').map(|field| format!("{field}\r\n")).collect();
+    format!("{line} HTTP/1.1\r\n{fields}\r\n")
+}
+
+#[test]
+fn a_request_stands_for_a_command_or_is_refused() {
+    for (line, fields, expected) in [
+        ("GET /cache/a/b%20%fF", "", "get a/b \\xff"),
+        ("HEAD /cache/a?consistency=one", "", "get a"),
+        ("PUT /cache/a?ttl=5", "", "set a"),
+        ("PUT /cache/a", "If-None-Match: *", "add a"),
+        ("PUT /cache/a", "if-match: *", "replace a"),
+        ("PUT /cache/a", "If-Match: \"7\"", "cas a"),
+        ("DELETE /cache/a/incr", "", "delete a/incr"),
+        ("POST /cache/a/incr", "", "incr a"),
+        ("POST /cache/a/incr?by=-2", "", "decr a"),
+        ("GET http://node:80/cache/a", "", "get a"),
+        ("PUT /cache/a", "Content-Length: 18446744073709551615", "set a"),
+        ("POST /cache/a/incr", "If-Match: \"0\"", "400"),
+        ("GET /cache/", "", "404"),
+        ("GET /", "", "404"),
+        ("POST /cache/a", "", "405"),
+        ("PATCH /cache/a", "", "405"),
+        ("GET /cache/a%2", "", "400"),
+        ("GET /cache/a?ttl=1", "", "400"),
+        ("PUT /cache/a?ttl=4294967296", "", "400"),
+        ("PUT /cache/a?by=1", "", "400"),
+        ("GET /cache/a?consistency=most", "", "400"),
+        ("GET /cache/a?other", "", "400"),
+        ("GET /cache/a", "Content-Length: 1", "400"),
+        ("PUT /cache/a", "If-Match: 7", "400"),
+        ("DELETE /cache/a", "If-None-Match: *", "400"),
+        ("POST /cache/a/incr", "Origin: http://a.example", "403"),
+    ] {
+        let mut decoder = Decoder::of(Protocols::Http, false);
+        assert_eq!(next(&mut decoder, &request(line, fields)), expected, "{line} {fields}");
+        assert!(!decoder.has_ended(), "{line} {fields}");
+    }
+}
+
+#[test]
+fn where_the_end_of_a_request_is_in_doubt_the_connection_ends() {
+    let long = format!("X: {}", "x".repeat(HEAD_BYTES_MAX));
+    for (fields, expected) in [
+        ("Content-Length: 1|Content-Length: 1", "400"),
+        ("Content-Length: +1", "400"),
+        ("Content-Length: 1, 1", "400"),
+        ("Content-Length : 1", "400"),
+        ("Content-Length: 18446744073709551616", "400"),
+        ("X: a| Content-Length: 1", "400"),
+        ("Content-Length: 1|Transfer-Encoding: chunked", "411"),
+        ("Content-Length: 1000|Expect: 100-continue", "set a"),
+        ("Content-Length: 1|Expect: 100-continue|If-Match: 1", "400"),
+        (&long, "431"),
+        (&"X: a|".repeat(65), "431"),
+    ] {
+        let mut decoder = Decoder::of(Protocols::Http, false);
+        assert_eq!(next(&mut decoder, &request("PUT /cache/a", fields)), expected, "{fields}");
+        assert_eq!(next(&mut decoder, &request("GET /cache/a", "")), "Close", "{fields}");
+    }
+}
+
+#[test]
+fn the_last_request_of_a_connection_can_be_taken_back() {
+    let mut decoder = Decoder::of(Protocols::Http, false);
+    let upload =
+        request("PUT /cache/a", "Content-Length: 20|Connection: close|Expect: 100-continue");
+    assert_eq!([(); 2].map(|()| next(&mut decoder, &upload)), ["100", "set a"]);
+    decoder.take_back();
+    assert_eq!([(); 2].map(|()| next(&mut decoder, &upload)), ["set a", "Close"]);
+}
+
+#[test]
+fn each_request_says_who_makes_it() {
+    let mut decoder = Decoder::of(Protocols::Http, true);
+    let by = |field| request("GET /cache/a", field);
+    let (alice, bob) = (by("Authorization: Basic YWxpY2U6YTpi"), by("Authorization: bearer bob:c"));
+    assert_eq!(next(&mut decoder, &by("")), "401");
+    assert_eq!(next(&mut decoder, &by("Authorization: Basic ?")), "401");
+    assert_eq!(next(&mut decoder, &alice), "login alice a:b");
+    decoder.take_back();
+    assert_eq!(next(&mut decoder, &alice), "login alice a:b");
+    assert!(decoder.is_stranger());
+    let Decoder::Http(http) = &mut decoder else { panic!("it has not changed") };
+    http.admit();
+    assert_eq!(next(&mut decoder, &alice), "get a");
+    assert_eq!([(); 2].map(|()| next(&mut decoder, &bob)), ["login bob c", "401"]);
+    assert_eq!(next(&mut decoder, &by("")), "401");
+    assert_eq!(next(&mut decoder, &alice), "get a");
+    let Decoder::Http(http) = &mut decoder else { panic!("it has not changed") };
+    http.forget_password();
+    assert_eq!(next(&mut decoder, &alice), "login alice a:b");
+    let Decoder::Http(http) = &mut decoder else { panic!("it has not changed") };
+    http.refuse_for_quota();
+    assert_eq!(next(&mut decoder, &alice), "429");
+}
+
+fn any_request() -> impl Strategy<Value = String> {
+    let line =
+        "(GET|HEAD|PUT|DELETE|POST|get) /(cache/)?[a%41/]{0,4}(/incr)?(\\?(ttl|by)=-?[0-9])?";
+    let fields = "(Connection: close\\||If-Match: \"1\"\\||If-None-Match: \\*\\||[a: \n]{3}\\|)?";
+    (line, fields, prop_oneof![Just(0usize), 0..300usize]).prop_map(|(line, fields, bytes)| {
+        request(&line, &format!("{fields}Content-Length: {bytes}")) + &"v".repeat(bytes)
+    })
+}
+
+proptest! {
+    #[test]
+    fn split_input_asks_the_same(requests in prop::collection::vec(any_request(), 1..6), piece in 1..40usize) {
+        // A decoder is shown no end of its input.
+        let input = requests.concat() + "\r\n";
+        prop_assert_eq!(steps(&input, piece), steps(&input, input.len()));
+    }
+}
