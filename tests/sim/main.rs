@@ -135,7 +135,8 @@ fn seeds_that_failed_once_pass() {
     // 5422: a node that rejoined did not probe the last other member, which then ended: both never met again.
     // 42580: a restarted node took holders it had not heard of for long dead, and did not wait for them.
     // 92030: a write that a new view interrupted was repeated under an older version.
-    for seed in [5422, 42580, 92030] {
+    // 22889, 23007: members that had seemed dead for a moment were forgotten all at once, for lost tombstones.
+    for seed in [5422, 22889, 23007, 42580, 92030] {
         if let Err(why) = World::run(seed, Options::of_seed(seed)) {
             panic!("seed {seed}: {why}");
         }

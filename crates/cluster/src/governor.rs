@@ -309,7 +309,6 @@ impl Governor {
         self.round_at = now.after(ROUND_PERIOD);
         self.found_cluster(now, effects);
         self.note_majority(now);
-        self.forget_outdated(effects);
         self.update_gone(now);
         self.request_own_membership(now, effects);
         self.hot_here.expire(now);
@@ -318,9 +317,10 @@ impl Governor {
             self.send_to_all(&NodeMessage::HotKeys { rates }, effects);
         }
         self.report_replicated(now, effects);
-        self.consensus.withdraw_replacements();
+        self.consensus.withdraw_judgements();
         if self.is_in_roster() {
             let removals = self.gone.iter().map(|&(key, boot)| RosterChange::Remove { key, boot });
+            let removals = removals.chain(self.removal_of_outdated(effects));
             let changes: Vec<_> = removals.chain(self.replacements(now)).collect();
             for change in changes {
                 self.agree(ConsensusEvent::RequestChange(change), now, effects);

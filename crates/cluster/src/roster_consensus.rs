@@ -153,10 +153,14 @@ impl RosterConsensus {
         }
     }
 
-    /// Drops the requests to replace members: they rest on who was alive, and on the ring, when they
-    /// were made.
-    pub(crate) fn withdraw_replacements(&mut self) {
-        self.requests.retain(|request| !matches!(request.change, RosterChange::Replace { .. }));
+    /// Drops the requests to replace or remove other members: they rest on who was alive, and on the roster,
+    /// when they were made.
+    pub(crate) fn withdraw_judgements(&mut self) {
+        self.requests.retain(|request| match request.change {
+            RosterChange::Replace { .. } => false,
+            RosterChange::Remove { key, .. } => key == self.me,
+            RosterChange::Add(_) => true,
+        });
     }
 
     /// When the next [`ConsensusEvent::Tick`] is due.
@@ -506,7 +510,7 @@ impl RosterConsensus {
         assert!(self.log.len() <= CHAIN_MAX);
         self.votes.clear();
         self.proposal = None;
-        self.withdraw_replacements();
+        self.withdraw_judgements();
         // A member that was just removed must not return because of an old request.
         let removed = |member: &RosterMember| {
             let before = self.log.iter().rev().nth(1);

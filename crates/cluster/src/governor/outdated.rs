@@ -3,12 +3,16 @@
 //! Tombstones have a budget. If those that came after a member's death are lost, its return could restore deleted
 //! keys. So it is forgotten at once, where an operator could have that done without force. A node that finds itself
 //! forgotten drops what it holds as soon as the members are known to have everything, and then copies its ranges anew.
+//!
+//! Gossip may be wrong for seconds, so such a member is not gone as one is that has been dead for long: a majority
+//! removes it, one member at a time, and only when the others have copied what the last decision gave them.
 
 use std::time::Duration;
 
 use super::log_lines::log;
 use super::{Governor, GovernorEffect, Known};
 use crate::governor_notice::GovernorNotice;
+use crate::roster::{RosterChange, RosterMember};
 use ringlane_types::time::Instant;
 
 /// A member may have missed deletions for this long before it was declared dead.
@@ -27,28 +31,33 @@ pub(super) enum Standing {
 }
 
 impl Governor {
-    /// Treats dead members as long gone if deletions that they have missed are lost.
-    pub(super) fn forget_outdated(&mut self, effects: &mut Vec<GovernorEffect>) {
-        let Some(roster) = self.roster().filter(|_| self.needs_no_single_node()).cloned() else {
-            return;
+    /// The removal of a dead member that has missed deletions which are lost, if one can be done without.
+    pub(super) fn removal_of_outdated(
+        &self,
+        effects: &mut Vec<GovernorEffect>,
+    ) -> Option<RosterChange> {
+        let has_missed = |known: &Known| {
+            // To a node that was cut off itself, all others looked dead.
+            known.since > self.majority_since
+                && known.since.before(UNNOTICED_MAX) < self.tombstone_horizon
         };
-        for member in roster.members() {
-            let has_missed = |known: &Known| {
-                // To a node that was cut off itself, all others looked dead.
-                known.since > self.majority_since
-                    && known.since.before(UNNOTICED_MAX) < self.tombstone_horizon
-            };
-            if self.known.get(&member.key).is_some_and(|known| !known.alive && has_missed(known))
+        let members = self.roster()?.members();
+        let member = members.iter().find(|member| {
+            self.known.get(&member.key).is_some_and(|known| !known.alive && has_missed(known))
                 && self.forgettable(&member.id, false).is_ok()
-            {
-                let id = &member.id;
-                let text = format!(
-                    "forgetting node {id}: --tombstone-memory is too little to tell it all deletions"
-                );
-                log(effects, true, member.key.0, text);
-                self.known.get_mut(&member.key).expect("seen above").since = Instant::default();
-            }
+        })?;
+        let replication = self.settings.replication;
+        let quorum = replication.write_quorum().max(replication.read_quorum());
+        let is_spare = self.needs_no_single_node() && members.len() > quorum.into();
+        if !is_spare || !self.gone.is_empty() || !self.is_rebalanced() {
+            return None;
         }
+        let RosterMember { ref id, key, boot, .. } = *member;
+        let text = format!(
+            "forgetting node {id}: --tombstone-memory is too little to tell it all deletions"
+        );
+        log(effects, true, key.0, text);
+        Some(RosterChange::Remove { key, boot })
     }
 
     /// Whether a node that is cut off can neither answer by itself nor have the only copy of a write.
