@@ -361,8 +361,8 @@ pub enum CoreEvent {
     Asked(u16, ringlane_cluster::governor::KeyRates),
     /// Its tombstones that arrived before this may be missing.
     TombstonesLost(Instant),
-    /// The writes that this core has coordinated since then have reached all their replicas.
-    Replicated(u16, Instant),
+    /// The writes that this core has coordinated in this time have reached all their replicas.
+    Replicated(u16, ringlane_cluster::governor_notice::Replicated),
     /// A client flushes everything up to this, on all nodes.
     Flush(Flushed),
 }

@@ -214,7 +214,7 @@ pub struct Coordinator {
     checks: VecDeque<(Instant, OperationId)>,
     hedging: Hedging,
     hints: Hints,
-    /// When a write that was coordinated here last missed a replica, or a hint was last handed over.
+    /// When a write that was coordinated here last missed a replica for good.
     missed_replica_at: Instant,
     attempts: Attempts,
     promises: Promises,

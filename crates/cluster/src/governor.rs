@@ -17,7 +17,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::flushed::Flushed;
-use super::governor_notice::GovernorNotice;
+use super::governor_notice::{GovernorNotice, Replicated};
 use super::identity::{Boot, Identity, NodeKey};
 use super::membership::{Membership, MembershipEvent, MembershipSettings};
 use super::message::{Messages, NodeMessage};
@@ -58,7 +58,7 @@ use log_lines::{log, send_consensus};
 use names::JoinNames;
 use outdated::Standing;
 use rebalancing::{Rebalancing, Status};
-use replicated::{Replicated, Reports};
+use replicated::Reports;
 pub use report::Departure;
 pub use steering::SteeringRefusal;
 
@@ -259,7 +259,7 @@ impl Governor {
             GovernorEvent::TombstonesLost { before } => {
                 self.tombstone_horizon = self.tombstone_horizon.max(before);
             }
-            GovernorEvent::Replicated { core, since } => self.core_replicated(core, since, now),
+            GovernorEvent::Replicated(core, replicated) => self.core_replicated(core, replicated),
             GovernorEvent::Forget(node) => self.forget(node, now, effects),
             GovernorEvent::Leave => {
                 self.leaving = true;

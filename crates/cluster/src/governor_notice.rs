@@ -7,6 +7,22 @@ use super::identity::{Boot, NodeKey};
 use super::view::View;
 use ringlane_types::time::Instant;
 
+/// A time in which no write has missed a replica, apart from those still in progress at its end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replicated {
+    /// When one last did.
+    pub since: Instant,
+    /// Up to when that is known.
+    pub until: Instant,
+}
+
+impl Replicated {
+    /// The time that both have in common.
+    pub(crate) fn and(self, other: Self) -> Self {
+        Self { since: self.since.max(other.since), until: self.until.min(other.until) }
+    }
+}
+
 /// A notice to all cores; their order matters.
 #[derive(Clone, Debug)]
 pub enum GovernorNotice {
@@ -25,12 +41,7 @@ pub enum GovernorNotice {
     /// other nodes may be dropped.
     Rebalanced(u64),
     /// In this time all members were alive, and every write that ended has reached all of its replicas.
-    Replicated {
-        /// Its beginning.
-        since: Instant,
-        /// Its end.
-        until: Instant,
-    },
+    Replicated(Replicated),
     /// Others have taken this node's place and have all that it holds, which may have been deleted since: it is to
     /// be dropped. [`GovernorNotice::Flushed`] follows.
     Redundant,

@@ -160,7 +160,7 @@ impl CoreCluster {
             report(CoreEvent::TombstonesLost(before), mesh);
         }
         let coordinator = core.engine.coordinator().expect("it has links");
-        report(CoreEvent::Replicated(self.core, coordinator.replicated_since(core.now)), mesh);
+        report(CoreEvent::Replicated(self.core, coordinator.replicated(core.now)), mesh);
         let config = self.node.config.cluster.as_ref().expect("it has links");
         let keys = core.engine.asked_keys.list(core.now);
         let HotKeyConfig { threshold, window, .. } = config.hot_keys;

@@ -181,8 +181,8 @@ impl ClusterDriver {
                 CoreEvent::TombstonesLost(before) => {
                     self.event(GovernorEvent::TombstonesLost { before })
                 }
-                CoreEvent::Replicated(core, since) => {
-                    self.event(GovernorEvent::Replicated { core: core.into(), since })
+                CoreEvent::Replicated(core, replicated) => {
+                    self.event(GovernorEvent::Replicated(core.into(), replicated))
                 }
                 CoreEvent::Flush(flushed) => self.event(GovernorEvent::Flush(flushed)),
             }

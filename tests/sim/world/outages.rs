@@ -138,7 +138,11 @@ impl World {
         };
         let mut world = Self::with_copies(seed, options)?;
         world.pass_reporting(tombstone + minute)?;
-        world.expect(1, Kind::Delete, "to all", |answer| *answer == Answer::Deleted)?;
+        // As for locks: a replica may hear of the deletion first.
+        for number in 0..KEYS {
+            world.seek(1, number, Kind::Set)?;
+            world.seek(1, number, Kind::Delete)?;
+        }
         world.pass_reporting(tombstone - hint + minute)?;
         if world.record_count() > 0 {
             return Err("tombstones stay that all replicas have".into());
@@ -160,11 +164,12 @@ impl World {
             for at in 0..self.nodes.len() {
                 for core in 0..self.nodes[at].cores.len() {
                     let node = &self.nodes[at];
-                    let since = match self.options.sabotage {
-                        Some(Sabotage::HideMissedReplicas) => Instant::default(),
-                        _ => node.cores[core].coordinator.replicated_since(node.time(self.now)),
-                    };
-                    self.tell(at, GovernorEvent::Replicated { core, since });
+                    let mut replicated =
+                        node.cores[core].coordinator.replicated(node.time(self.now));
+                    if self.options.sabotage == Some(Sabotage::HideMissedReplicas) {
+                        replicated.since = Instant::default();
+                    }
+                    self.tell(at, GovernorEvent::Replicated(core, replicated));
                 }
             }
             self.pass(Duration::from_secs(1))?;

@@ -25,8 +25,7 @@ impl Coordinator {
         // A hint is sent whatever happens to the write meanwhile.
         if let Some(record) = self.attempts.disclose(key, turn.store, turn.now) {
             assert!(node != self.topology.me, "this node has what it writes");
-            self.hints.keep(node, key, &record, turn.now);
-            self.missed_replica_at = turn.now;
+            self.change_hints(turn.now, |hints, _| hints.keep(node, key, &record, turn.now));
             let wait = match self.topology.peers.is_present(node) {
                 true => Duration::ZERO,
                 false => EXPIRE_EVERY,
@@ -43,9 +42,10 @@ impl Coordinator {
         if !self.timers.is_due(Timer::Hints, turn.now) {
             return;
         }
-        let topology = &self.topology;
-        self.hints.expire(turn.now, |node| {
-            topology.view().is_none_or(|view| view.roster().member(node).is_some())
+        self.change_hints(turn.now, |hints, topology| {
+            hints.expire(turn.now, |node| {
+                topology.view().is_none_or(|view| view.roster().member(node).is_some())
+            });
         });
         let nodes: ArrayVec<NodeKey, 64> = self.hints.nodes().take(64).collect();
         for node in nodes {
@@ -77,7 +77,6 @@ impl Coordinator {
         ticket: u64,
         turn: &mut Turn<'_, S, O>,
     ) {
-        self.missed_replica_at = turn.now;
         if self.hints.confirmed(from.node, ticket) {
             self.hand_over(from.node, turn);
         }

@@ -32,9 +32,7 @@ impl Coordinator {
                     transfers.begin_sweep(&mut shared);
                 }
             }
-            GovernorNotice::Replicated { since, until } => {
-                self.release_tombstones((since, until), turn);
-            }
+            GovernorNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
             GovernorNotice::Redundant => turn.store.clear(),
             GovernorNotice::Flushed(flushed) => self.flush(&flushed, turn),
             GovernorNotice::RestartedEmpty(boot) => self.restart_empty(boot, turn),

@@ -4,37 +4,72 @@
 //! all replicas there are none, and it need only outlast messages that are on their way. Tombstones leave a store in
 //! the order in which they came, so that begins once the cluster has been so for a whole lifetime.
 
+use super::super::governor_notice::Replicated;
+use super::super::hints::Hints;
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::operation::Task;
-use super::phase::Write;
+use super::phase::{Ack, Write};
+use super::replicas::State;
+use super::topology::Topology;
 use super::{Coordinator, Effects, Turn};
 use ringlane_types::time::Instant;
 
 impl Coordinator {
-    /// When a write that this core coordinated last missed a replica.
-    pub fn replicated_since(&self, now: Instant) -> Instant {
-        if self.hints.is_empty() { self.missed_replica_at } else { now }
+    /// The time in which all writes that this core coordinated have reached all their replicas, if only by a hint.
+    pub fn replicated(&self, now: Instant) -> Replicated {
+        Replicated { since: self.missed_replica_at, until: self.hints.oldest().unwrap_or(now) }
     }
 
-    /// Notes a write that ends without all of its replicas. For a newer one its own coordinator answers.
+    /// Looks after a write that ends without all of its replicas. For a newer one its own coordinator answers, and a
+    /// value that never expires leaves no tombstone.
     pub(super) fn note_missed_replicas<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
         write: &Write,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if write.applied() < write.replicas.len()
-            && turn.held_version(task.key.get()) <= write.version
-        {
-            self.missed_replica_at = turn.now;
+        if write.applied() == write.replicas.len() {
+            return;
+        }
+        let key = task.key.get();
+        let is_harmless = turn.store.read(key, turn.now).is_some_and(|held| {
+            held.version > write.version
+                || held.visible(turn.now).is_some_and(|live| live.deadline.is_never())
+        });
+        for replica in write.replicas.iter().filter(|_| !is_harmless) {
+            match replica.state {
+                // The latter two have a hint.
+                State::Answered(Ack::Applied | Ack::Conflict | Ack::Unreached) if task.answered => {
+                }
+                // Perhaps by a promise alone, to a write that will never come.
+                State::Answered(Ack::Superseded) if task.answered => {
+                    self.keep_hint(replica.node, key, turn)
+                }
+                _ => self.missed_replica_at = turn.now,
+            }
+        }
+    }
+
+    /// Does something to the hints, and notes if any is lost by it.
+    pub(super) fn change_hints(
+        &mut self,
+        now: Instant,
+        change: impl FnOnce(&mut Hints, &Topology),
+    ) {
+        let dropped =
+            |hints: &Hints| hints.counters().dropped_for_room + hints.counters().dropped_for_age;
+        let before = dropped(&self.hints);
+        change(&mut self.hints, &self.topology);
+        if dropped(&self.hints) > before {
+            self.missed_replica_at = now;
         }
     }
 
     /// All writes of the cluster from `since` to `until` have reached all of their replicas.
     pub(super) fn release_tombstones<S: ReplicaStore, O: Effects>(
         &mut self,
-        (since, until): (Instant, Instant),
+        Replicated { since, until }: Replicated,
         turn: &mut Turn<'_, S, O>,
     ) {
         let retention = self.settings.retention;

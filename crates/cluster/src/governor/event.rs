@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 use std::sync::Arc;
 
 use super::super::flushed::Flushed;
-use super::super::governor_notice::GovernorNotice;
+use super::super::governor_notice::{GovernorNotice, Replicated};
 use super::super::identity::{Boot, NodeKey};
 use super::super::membership::Health;
 use ringlane_ring::Point;
@@ -79,13 +79,8 @@ pub enum GovernorEvent<'b> {
         /// Those that arrived before this may be missing.
         before: Instant,
     },
-    /// A core reports, every second, when a write that it coordinated last missed a replica.
-    Replicated {
-        /// The core.
-        core: usize,
-        /// That time.
-        since: Instant,
-    },
+    /// A core reports, every second, in which time the writes that it coordinated have reached all replicas.
+    Replicated(usize, Replicated),
     /// An operator wants this dead node off the roster now; see [`Governor::forgettable`].
     ///
     /// [`Governor::forgettable`]: super::Governor::forgettable

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Governor, GovernorEffect};
-use crate::governor_notice::GovernorNotice;
+use crate::governor_notice::{GovernorNotice, Replicated};
 use crate::identity::NodeKey;
 use crate::message::NodeMessage;
 use crate::roster::RosterMember;
@@ -17,22 +17,6 @@ use ringlane_types::time::Instant;
 
 /// How often a node tells the others, and its cores.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
-
-/// A time in which no write has missed a replica, apart from those still in progress at its end.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Replicated {
-    /// When one last did.
-    pub since: Instant,
-    /// When that was last true.
-    pub until: Instant,
-}
-
-impl Replicated {
-    /// The time that both have in common.
-    fn and(self, other: Self) -> Self {
-        Self { since: self.since.max(other.since), until: self.until.min(other.until) }
-    }
-}
 
 /// What a governor has been told.
 #[derive(Debug, Default)]
@@ -46,9 +30,9 @@ pub(super) struct Reports {
 
 impl Governor {
     /// A core of this node has reported.
-    pub(super) fn core_replicated(&mut self, core: usize, since: Instant, now: Instant) {
+    pub(super) fn core_replicated(&mut self, core: usize, replicated: Replicated) {
         assert!(core < self.settings.core_count, "core {core} is not of this node");
-        self.replicated.cores.insert(core, Replicated { since, until: now });
+        self.replicated.cores.insert(core, replicated);
     }
 
     /// Another node has reported.
@@ -84,10 +68,7 @@ impl Governor {
             others().map(|member| told(member).unwrap_or_default()).fold(own, Replicated::and);
         self.send_to_all(&NodeMessage::Replicated { since: own.since, until: own.until }, effects);
         if all.since < all.until {
-            effects.push(GovernorEffect::Notice(GovernorNotice::Replicated {
-                since: all.since,
-                until: all.until,
-            }));
+            effects.push(GovernorEffect::Notice(GovernorNotice::Replicated(all)));
         }
     }
 }
