@@ -509,7 +509,8 @@ impl Governor {
         let hold = self.consensus.roster().is_some()
             && self.gone.is_empty()
             && !self.is_rebalanced()
-            && now.since(self.decided_at) < HOLD_MAX;
+            && now.since(self.decided_at) < HOLD_MAX
+            && self.outdated_member().is_none();
         let mut outcome = Vec::new();
         assert!(!hold || self.gone.is_empty(), "nobody waits for whoever is gone");
         let is_member = |(key, boot): &(NodeKey, Boot)| {

@@ -65,8 +65,11 @@ impl World {
 
     /// A node misses deletions whose hints and tombstones are then lost: it does not bring the keys back.
     pub fn outlive_tombstones(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        // Of some it is replaced by then.
+        let replace_after = seed.is_multiple_of(2).then_some(Duration::from_secs(8));
+        let nodes = 3 + seed as usize % 3;
         let options =
-            Options { keeps_hints: false, ..strict(seed, 3 + seed as usize % 3, sabotage) };
+            Options { keeps_hints: false, replace_after, ..strict(seed, nodes, sabotage) };
         let mut world = Self::with_copies(seed, options)?;
         let count = world.nodes.len();
         world.network.partition(&[0], count, false);

@@ -31,6 +31,8 @@ impl Coordinator {
                 false => EXPIRE_EVERY,
             };
             self.timers.bring_forward(Timer::Hints, turn.now.after(wait));
+        } else {
+            self.missed_replica_at = turn.now;
         }
     }
 

@@ -1,11 +1,12 @@
 //! Members that have missed deletions which nobody can tell them any more.
 //!
 //! Tombstones have a budget. If those that came after a member's death are lost, its return could restore deleted
-//! keys. So it is forgotten at once, where an operator could have that done without force. A node that finds itself
+//! keys. So it is forgotten early, where an operator could have that done without force. A node that finds itself
 //! forgotten drops what it holds as soon as the members are known to have everything, and then copies its ranges anew.
 //!
-//! Gossip may be wrong for seconds, so such a member is not gone as one is that has been dead for long: a majority
-//! removes it, one member at a time, and only when the others have copied what the last decision gave them.
+//! Gossip may be wrong for seconds, so such a member is not gone as one is that has been dead for long: its removal
+//! needs the votes of a majority, and waits until the others have copied what the last decision gave them. One that
+//! is replaced does not wait, since no range moves for it.
 
 use std::time::Duration;
 
@@ -31,11 +32,8 @@ pub(super) enum Standing {
 }
 
 impl Governor {
-    /// The removal of a dead member that has missed deletions which are lost, if one can be done without.
-    pub(super) fn removal_of_outdated(
-        &self,
-        effects: &mut Vec<GovernorEffect>,
-    ) -> Option<RosterChange> {
+    /// A dead member that has missed deletions which are lost, if one can be done without now.
+    pub(super) fn outdated_member(&self) -> Option<&RosterMember> {
         let has_missed = |known: &Known| {
             // To a node that was cut off itself, all others looked dead.
             known.since > self.majority_since
@@ -48,11 +46,18 @@ impl Governor {
         })?;
         let replication = self.settings.replication;
         let quorum = replication.write_quorum().max(replication.read_quorum());
-        let is_spare = self.needs_no_single_node() && members.len() > quorum.into();
-        if !is_spare || !self.gone.is_empty() || !self.is_rebalanced() {
-            return None;
-        }
-        let RosterMember { ref id, key, boot, .. } = *member;
+        let left = members.iter().filter(|it| self.is_alive(it) && !it.is_replaced()).count();
+        let is_spare = self.needs_no_single_node() && left >= quorum.into() && !self.leaving;
+        let is_due = self.gone.is_empty() && (member.is_replaced() || self.is_rebalanced());
+        (is_spare && is_due).then_some(member)
+    }
+
+    /// The request to remove that member.
+    pub(super) fn removal_of_outdated(
+        &self,
+        effects: &mut Vec<GovernorEffect>,
+    ) -> Option<RosterChange> {
+        let RosterMember { ref id, key, boot, .. } = *self.outdated_member()?;
         let text = format!(
             "forgetting node {id}: --tombstone-memory is too little to tell it all deletions"
         );

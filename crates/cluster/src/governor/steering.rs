@@ -175,7 +175,7 @@ impl Governor {
         self.round(now, effects);
     }
 
-    fn is_alive(&self, member: &RosterMember) -> bool {
+    pub(super) fn is_alive(&self, member: &RosterMember) -> bool {
         member.key == self.identity().key
             || self.known.get(&member.key).is_some_and(|known| known.alive)
     }
