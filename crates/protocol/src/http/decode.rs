@@ -91,7 +91,7 @@ impl HttpDecoder {
         self.stage = Stage::OverQuota;
     }
 
-    /// Has the next request verified like a first one: passwords may have changed.
+    /// Has the next request verified like a first one: passwords may have changed, or be guessed at.
     pub fn forget_password(&mut self) {
         if let Some(guard) = &mut self.guard
             && matches!(guard.admitted, Admitted::Field(_))

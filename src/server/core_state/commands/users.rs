@@ -109,6 +109,8 @@ impl CoreState {
                 return CommandPlan::Data(OVER_QUOTA.into());
             }
             (LoginRefusal::OverQuota, Decoder::Http(decoder)) => decoder.refuse_for_quota(),
+            // Else the last password could be tried for without limit.
+            (_, Decoder::Http(decoder)) => decoder.forget_password(),
             _ => {}
         }
         CommandPlan::Answer(AdminAnswer::LoginRefused)
