@@ -20,7 +20,7 @@ quorum, an *overwrite* goes to a write quorum as it is, a *write* is computed fr
 Where options can ask for more, the most that they can ask for stands behind it: `mg` is a read, and a
 write with the flags that give a new deadline or create the item; storing is a write if it depends on a
 CAS token.
-*Categories* are what permissions are given for.
+*Categories* are what permissions are given for. A request of [HTTP](http.md) counts as a command of memcached.
 ";
 
 fn access(spec: &CommandSpec) -> String {
