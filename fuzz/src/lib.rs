@@ -87,7 +87,7 @@ impl Connection {
                     if end >= input.len() {
                         return self.said;
                     }
-                    end = (end.max(start) + piece).min(input.len());
+                    end = end.max(start).saturating_add(piece).min(input.len());
                     start = start.min(input.len());
                     continue;
                 }
