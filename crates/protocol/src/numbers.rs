@@ -66,7 +66,7 @@ pub(crate) fn lenient_exptime(token: &[u8]) -> Option<i32> {
 }
 
 /// Splits off one leading `-`.
-fn sign(token: &[u8]) -> (bool, &[u8]) {
+pub(crate) fn sign(token: &[u8]) -> (bool, &[u8]) {
     match token {
         [b'-', rest @ ..] => (true, rest),
         _ => (false, token),
@@ -75,7 +75,7 @@ fn sign(token: &[u8]) -> (bool, &[u8]) {
 
 /// One or more digits and nothing else, within 64 bits.
 #[inline]
-fn digits(token: &[u8]) -> Option<u64> {
+pub(crate) fn digits(token: &[u8]) -> Option<u64> {
     if token.is_empty() {
         return None;
     }

@@ -4,6 +4,7 @@
 //! connection (RFC 9112, section 6.3).
 
 use super::{Framing, Persistence, Refusal};
+use crate::numbers::digits;
 
 /// Longest head in bytes.
 pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -82,7 +83,7 @@ impl<'b> Head<'b> {
                 return Err(Refusal::bad_request("a field is given twice"));
             }
         }
-        head.body_bytes = length.map_or(Some(0), number).ok_or(MALFORMED)?;
+        head.body_bytes = length.map_or(Some(0), digits).ok_or(MALFORMED)?;
         let options = || connection.unwrap_or_default().split(|&byte| byte == b',');
         let has = |wanted: &[u8]| options().any(|it| it.trim_ascii().eq_ignore_ascii_case(wanted));
         if has(b"close") {
@@ -92,10 +93,4 @@ impl<'b> Head<'b> {
         }
         Ok(Some(head))
     }
-}
-
-/// A number of digits alone.
-pub(super) fn number(digits: &[u8]) -> Option<u64> {
-    digits.first().filter(|first| first.is_ascii_digit())?;
-    std::str::from_utf8(digits).ok()?.parse().ok()
 }

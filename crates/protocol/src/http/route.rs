@@ -2,8 +2,9 @@
 
 use bumpalo::Bump;
 
-use super::head::{Head, number};
+use super::head::Head;
 use super::{HttpForm, Refusal};
+use crate::numbers::{digits, sign};
 use crate::{Context, MemcachedCommand, Reply, ReplyForm};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
@@ -125,15 +126,15 @@ fn compared(head: &Head<'_>) -> Result<Option<u64>, Refusal> {
 
 /// The CAS token that an entity tag stands for.
 pub(super) fn token(tag: &[u8]) -> Result<u64, Refusal> {
-    let digits = tag.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
-    let token = digits.filter(|digits| digits.len() <= 20).and_then(number);
+    let quoted = tag.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
+    let token = quoted.filter(|quoted| quoted.len() <= 20).and_then(digits);
     token.filter(|token| *token != 0).ok_or(BAD_CONDITION)
 }
 
 impl Parameters {
     fn read(query: &[u8], head: &Head<'_>, context: &Context<'_>) -> Result<Self, Refusal> {
         let deadline = |seconds| {
-            let seconds = number(seconds).filter(|seconds| *seconds <= u32::MAX.into());
+            let seconds = digits(seconds).filter(|seconds| *seconds <= u32::MAX.into());
             seconds.map(|it| Deadline::from_ttl_millis(it * 1000, context.now)).ok_or(BAD_TTL)
         };
         let mut found = Self { deadline: head.ttl.map(deadline).transpose()?, ..Self::default() };
@@ -141,9 +142,8 @@ impl Parameters {
             match split(parameter, b'=') {
                 (b"ttl", seconds) => found.deadline = Some(deadline(seconds)?),
                 (b"by", delta) => {
-                    let digits = delta.strip_prefix(b"-");
-                    let amount = number(digits.unwrap_or(delta)).ok_or(BAD_DELTA)?;
-                    found.delta = Some((amount, digits.is_some()));
+                    let (negative, amount) = sign(delta);
+                    found.delta = Some((digits(amount).ok_or(BAD_DELTA)?, negative));
                 }
                 (b"consistency", name) => {
                     let help = "consistency is one, quorum, all, stale or default";
