@@ -95,7 +95,7 @@ fn judge(
 
 /// How many members can answer requests, and how many these need.
 pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize, usize) {
-    let needed = usize::from(replication.write_quorum().max(replication.read_quorum()));
+    let needed = usize::from(replication.larger_quorum());
     let holds_keys =
         |member: &&MemberStatus| member.weight.is_some() && member.health != Health::Dead;
     (view.members.iter().filter(holds_keys).count(), needed)

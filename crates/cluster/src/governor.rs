@@ -402,12 +402,15 @@ impl Governor {
         }
     }
 
+    /// Whether another node is alive in the boot that `member` names, and not in a later one.
+    fn is_boot_alive(&self, member: &RosterMember) -> bool {
+        let known = self.known.get(&member.key);
+        known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
+    }
+
     /// Whether all live members hold the data assigned to them up to the roster in effect.
     fn is_rebalanced(&self) -> bool {
-        let alive = |member: &RosterMember| {
-            let known = self.known.get(&member.key);
-            known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
-        };
+        let alive = |member: &RosterMember| self.is_boot_alive(member);
         let (me, is_member) = (self.identity().key, self.is_in_roster());
         let roster = self.consensus.roster();
         roster.is_some_and(|roster| self.rebalancing.is_complete(roster, me, is_member, alive))
@@ -464,9 +467,7 @@ impl Governor {
             NodeMessage::Consensus(message) => {
                 // A late message must not add a node that has left or is gone.
                 if let ConsensusMessage::RequestChange(RosterChange::Add(member)) = &message
-                    && !self.known.get(&member.key).is_some_and(|known| {
-                        known.alive && known.identity.boot == member.boot && member.key == from
-                    })
+                    && !(member.key == from && self.is_boot_alive(member))
                 {
                     return;
                 }

@@ -50,6 +50,11 @@ impl Replication {
         self.read_quorum
     }
 
+    /// Replicas that must be alive for both reads and writes to be served.
+    pub fn larger_quorum(self) -> u8 {
+        self.write_quorum.max(self.read_quorum)
+    }
+
     /// Every read quorum shares a replica with every write quorum, and there is more than one
     /// replica: the cluster then gives the guarantee of `docs/cluster.md` and refuses an operation
     /// rather than break it. Otherwise availability comes first: other nodes stand in for dead

@@ -259,9 +259,7 @@ impl Coordinator {
             forwarded.hedge = Some(hedge);
             return true;
         }
-        let replication = self.settings.replication;
-        let quorum = replication.write_quorum().max(replication.read_quorum());
-        quorum > 1 || !self.topology.is_among(&members)
+        self.settings.replication.larger_quorum() > 1 || !self.topology.is_among(&members)
     }
 
     /// How a delete ends that finds a record which is not older than its bound.

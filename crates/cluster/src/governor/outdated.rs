@@ -44,8 +44,7 @@ impl Governor {
             self.known.get(&member.key).is_some_and(|known| !known.alive && has_missed(known))
                 && self.forgettable(&member.id, false).is_ok()
         })?;
-        let replication = self.settings.replication;
-        let quorum = replication.write_quorum().max(replication.read_quorum());
+        let quorum = self.settings.replication.larger_quorum();
         let left = members.iter().filter(|it| self.is_alive(it) && !it.is_replaced()).count();
         let is_spare = self.needs_no_single_node() && left >= quorum.into() && !self.leaving;
         let is_due = self.gone.is_empty() && (member.is_replaced() || self.is_rebalanced());

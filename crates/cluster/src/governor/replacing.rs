@@ -16,9 +16,7 @@ impl Governor {
     /// Notes whether this node reaches a majority of the members.
     pub(super) fn note_majority(&mut self, now: Instant) {
         let is_reached = |member: &&RosterMember| {
-            let known = self.known.get(&member.key);
-            member.key == self.identity().key
-                || known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
+            member.key == self.identity().key || self.is_boot_alive(member)
         };
         let members = self.roster().map_or(&[][..], |roster| roster.members());
         if members.iter().filter(is_reached).count() <= members.len() / 2 {

@@ -47,11 +47,8 @@ impl Governor {
         let Some(roster) = self.roster().cloned() else { return };
         let me = self.identity().key;
         let others = || roster.members().iter().filter(|member| member.key != me);
-        let is_alive = |member: &RosterMember| {
-            let known = self.known.get(&member.key);
-            known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
-        };
-        if !(self.is_in_roster() && others().all(is_alive) && self.is_rebalanced()) {
+        let all_alive = others().all(|member| self.is_boot_alive(member));
+        if !(self.is_in_roster() && all_alive && self.is_rebalanced()) {
             self.replicated.disturbed_at = now;
         }
         let reports = &mut self.replicated;

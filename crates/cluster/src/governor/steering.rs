@@ -128,7 +128,7 @@ impl Governor {
         let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
         let (dead, replication) = (self.dead_members(roster), self.settings.replication);
         let left = roster.members().len() - dead.len() - usize::from(self.is_in_roster());
-        let needed = usize::from(replication.write_quorum().max(replication.read_quorum()));
+        let needed = usize::from(replication.larger_quorum());
         if left == 0 {
             Err(SteeringRefusal::IsLast)
         } else if left < needed {
