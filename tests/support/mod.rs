@@ -4,7 +4,7 @@
 #![allow(dead_code)]
 
 use std::io::Read;
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::process::{Child, ChildStderr, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ impl Server {
             .map_err(|error| error.to_string())?;
         let mut server = Self { address: format!("127.0.0.1:{port}"), child, said: None };
         let started = Instant::now();
-        while TcpStream::connect(&server.address).is_err() {
+        while !listens(&server.address) {
             if let Ok(Some(status)) = server.child.try_wait() {
                 let mut reason = String::new();
                 if let Some(mut stderr) = server.child.stderr.take() {
@@ -88,6 +88,16 @@ impl Drop for Server {
             eprintln!("{}", said.join().unwrap_or_default());
         }
     }
+}
+
+/// Whether somebody listens there. Waits until the server has closed the connection that finds it out, which would
+/// otherwise count against its limits for a while.
+fn listens(address: &str) -> bool {
+    let Ok(mut probe) = TcpStream::connect(address) else { return false };
+    probe.set_read_timeout(Some(START_TIMEOUT)).expect("it is no zero");
+    let _ = probe.shutdown(Shutdown::Write);
+    let _ = std::io::copy(&mut probe, &mut std::io::sink());
+    true
 }
 
 /// The first 64 KiB of what a server says; the rest is read and forgotten.
