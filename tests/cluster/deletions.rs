@@ -1,5 +1,8 @@
 //! Tombstones: what they may cost, and what happens when there are too many.
 
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
 use crate::THREE_COPIES;
 use crate::live::Client;
 use crate::nodes::{Cluster, wait_for};
@@ -63,6 +66,29 @@ fn a_node_that_has_missed_more_deletions_than_are_kept_restores_no_key() {
     client.ask("consistency all");
     each(&mut client, 200, |key| format!("mg key:{key}\r\n"), "EN\r\n");
     each(&mut client, 200, |key| format!("mg key:{}\r\n", key + 200), "HD\r\n");
+}
+
+#[test]
+#[ignore = "takes six minutes: .ci/run tombstones"]
+fn tombstones_of_a_calm_cluster_go_early_and_stay_away() {
+    // They live for 215 s then, and the cluster has been calm for long enough after 275 s.
+    let flags = [&THREE_COPIES[..], &["--hint-age", "90s"]].concat();
+    let Some(cluster) = Cluster::form(3, &flags) else { return };
+    let tombstones = || cluster.up().map(|node| node.figure("tombstones")).sum::<u64>();
+    sleep(Duration::from_secs(150));
+    let deleted = Instant::now();
+    churn(&mut cluster.nodes[0].client(), 1000);
+    sleep(Duration::from_secs(100));
+    assert_eq!(tombstones(), 3000, "they outlast messages that are on their way");
+    while tombstones() > 0 {
+        assert!(deleted.elapsed() < Duration::from_secs(180), "{} are left", tombstones());
+        sleep(Duration::from_secs(1));
+    }
+    println!("gone after {} s", deleted.elapsed().as_secs());
+    while deleted.elapsed() < Duration::from_secs(210) {
+        assert_eq!(tombstones(), 0, "they have come back");
+        sleep(Duration::from_secs(1));
+    }
 }
 
 #[test]

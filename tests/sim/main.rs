@@ -251,6 +251,13 @@ fn tombstones_go_early_only_when_all_replicas_have_them() {
 }
 
 #[test]
+fn tombstones_that_have_gone_early_stay_away() {
+    for seed in 1..4 {
+        World::release_tombstones_for_good(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+}
+
+#[test]
 fn a_large_cluster_gossips_little_and_agrees_soon() {
     let nodes =
         setting("RINGLANE_SIM_NODES").unwrap_or(if cfg!(debug_assertions) { 10 } else { 20 });

@@ -161,6 +161,28 @@ impl World {
         world.expect(0, Kind::Get, "after missing deletions", |answer| *answer == Answer::Miss)
     }
 
+    /// Nodes learn at different moments that the cluster has been calm for long enough. Those that still have a
+    /// tombstone then do not send it back to the others.
+    pub fn release_tombstones_for_good(seed: u64) -> Result<(), String> {
+        let RetentionTimes { tombstone, hint, .. } = RetentionTimes::default();
+        let minute = Duration::from_secs(60);
+        let mut world = Self::with_copies(seed, Options { shards: true, ..strict(seed, 3, None) })?;
+        // The first node reports between the others from now on.
+        let now = world.nodes[0].time(world.now);
+        for core in 0..world.nodes[0].cores.len() {
+            let replicated = world.nodes[0].cores[core].coordinator.replicated(now);
+            world.tell(0, GovernorEvent::Replicated(core, replicated));
+        }
+        world.pass(Duration::from_secs(5))?;
+        world.pass_reporting(hint - minute)?;
+        world.expect(1, Kind::Delete, "to all", |answer| *answer == Answer::Deleted)?;
+        world.pass_reporting(tombstone - hint + 4 * minute)?;
+        match world.record_count() {
+            0 => Ok(()),
+            left => Err(format!("{left} tombstones have come back")),
+        }
+    }
+
     /// Time passes in which the cores tell their governors how far their writes are replicated.
     fn pass_reporting(&mut self, time: Duration) -> Result<(), String> {
         for _ in 0..time.as_secs() {

@@ -73,12 +73,16 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let retention = self.settings.retention;
-        if until.since(since) < retention.tombstone + retention.drift {
+        let Some(beyond) = until.since(since).checked_sub(retention.tombstone + retention.drift)
+        else {
             return;
-        }
+        };
         let grace = retention.tombstone - retention.hint;
-        turn.store.release_tombstones(until.before(grace));
         // Replicas drop them at different moments, and would send them back and forth.
         self.anti_entropy.skip_deletions_before(Version::at(until.before(grace / 2)));
+        // They also learn of the calm at different moments, a few reports apart: all must skip before any drops.
+        if beyond >= retention.drift {
+            turn.store.release_tombstones(until.before(grace));
+        }
     }
 }
