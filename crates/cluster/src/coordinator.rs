@@ -34,7 +34,7 @@
 //! one sooner (`hedging`). What each does is its phase; see `operation`, and `progress` for what drives it.
 //!
 //! Reads have three short cuts: to the nearest replica (`spreading`), to none at all for a hot key (`leases`), and
-//! past a quorum that cannot be had (`stale`).
+//! past a quorum that cannot be had (`stale`). A `transaction` is a guarded write of several keys.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ use super::hints::Hints;
 use super::hot_keys::HotKeys;
 use super::identity::{Boot, NodeKey};
 use super::link::{Peer, PeerBuffer};
-use super::message::{LeaseMessage, Message, NodeMessage, OperationId};
+use super::message::{LeaseMessage, Message, NodeMessage, OperationId, TransactionMessage};
 use super::peers::{BreakerChange, BreakerCounters, Peers};
 use super::promises::Promises;
 use super::roster::RosterMember;
@@ -98,6 +98,7 @@ mod stale;
 mod tests;
 mod tombstones;
 mod topology;
+mod transaction;
 mod writing;
 
 use anti_entropy::AntiEntropy;
@@ -409,7 +410,8 @@ impl Coordinator {
             return turn.effects.answer(asker, &Response::QuorumNotReached { needed, reached: 0 });
         };
         let task = &mut operation.task;
-        task.key.set(request.full_key());
+        let is_whole = task.set_keys(request);
+        assert!(is_whole, "the caller makes transactions of few steps on one tag");
         task.request.resize(bytes, 0);
         // Other nodes hash under their own secrets and must not learn this one's.
         let untold = Request { hash: request.hash.public(), ..*request };
@@ -469,6 +471,11 @@ impl Coordinator {
         } else if LeaseMessage::is_one(bytes) {
             match &LeaseMessage::read(bytes) {
                 Ok(message) => self.lease_message(from, message, turn),
+                Err(_) => self.counters.malformed += 1,
+            }
+        } else if TransactionMessage::is_one(bytes) {
+            match &TransactionMessage::read(bytes) {
+                Ok(message) => self.transaction_message(from, message, turn),
                 Err(_) => self.counters.malformed += 1,
             }
         } else {
@@ -553,20 +560,20 @@ impl Coordinator {
         self.timers.next()
     }
 
-    /// Sends a short `message` for the operation `id` to the core of `node` that owns `key`.
+    /// Sends a short message for the operation `id` to the core of `node` that owns `key`.
     fn send<S: ReplicaStore, O: Effects>(
         &mut self,
         id: OperationId,
         node: NodeKey,
         key: Key<'_>,
-        message: &Message<'_>,
+        write: impl FnOnce(&mut Vec<u8>),
         turn: &mut Turn<'_, S, O>,
     ) -> Sent {
         assert!(node != self.topology.me, "a core asks itself without a message");
         let Some(to) = self.topology.peer(node, key) else { return Sent::No };
         match turn.effects.request_buffer(to, 0) {
             PeerBuffer::Open(out) => {
-                message.write(out);
+                write(out);
                 Sent::Yes
             }
             PeerBuffer::Full => {

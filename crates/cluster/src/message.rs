@@ -27,10 +27,12 @@ mod node;
 mod outcome;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 pub use lease::LeaseMessage;
 pub use node::NodeMessage;
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
+pub use transaction::{Entry, TransactionMessage};
 
 /// An operation in its coordinator's table, to route the answer. Never reused for another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -296,7 +298,7 @@ impl<'b> Message<'b> {
     #[inline]
     pub fn is_answer(bytes: &[u8]) -> bool {
         let answers = [tag::WRITE_REPLY, tag::READ_REPLY, tag::MERGED, tag::FORWARD_REPLY];
-        bytes.first().is_some_and(|tag| answers.contains(tag))
+        bytes.first().is_some_and(|tag| answers.contains(tag) || *tag == transaction::RECORDS)
     }
 
     /// The operation whose record the receiver will access, if `bytes` is an answer to

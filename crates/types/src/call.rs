@@ -176,6 +176,8 @@ functions! {
     CopyOut = 20, Read;
     /// Stores such a copy, with its deadline.
     CopyIn = 21, Write;
+    /// Performs several requests as one, in a cluster. Its arguments are [steps](crate::transaction).
+    Transaction = 22, Write;
     /// Adds to the beginning of a list.
     LPush = 32, Write;
     /// Adds to the end of a list.

@@ -21,6 +21,7 @@ pub mod log_limiter;
 mod marks;
 pub mod request;
 pub mod time;
+pub mod transaction;
 pub mod users;
 mod value_type;
 pub mod wire;

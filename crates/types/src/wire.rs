@@ -100,6 +100,13 @@ impl<'b> Reader<'b> {
         self.take(count as usize)
     }
 
+    /// All the rest, as a list of such. It ends with the first that is truncated.
+    pub fn longs(mut self) -> impl Iterator<Item = Result<&'b [u8], CodecError>> {
+        std::iter::from_fn(move || {
+            (self.left() > 0).then(|| self.long().inspect_err(|_| _ = self.rest()))
+        })
+    }
+
     /// The length of a key that begins with `byte`, see `key_length_byte`. It may be 0.
     #[inline]
     pub(crate) fn key_length(&mut self, byte: u8) -> Result<usize, CodecError> {

@@ -268,7 +268,10 @@ impl Coordinator {
                 }
                 State::Asked(since) if turn.now.since(since) >= self.silent_after() => {
                     let long = writing
-                        && *long.get_or_insert_with(|| self.is_long_here(task.key.get(), turn));
+                        && *long.get_or_insert_with(|| match &task.transaction {
+                            None => self.is_long_here(task.key.get(), turn),
+                            Some(it) => it.message_bytes() > self.settings.long_bytes,
+                        });
                     let Some(next) = self.check_silent(task, replica, since, long, turn) else {
                         continue;
                     };
@@ -301,7 +304,7 @@ impl Coordinator {
         let shut = !self.topology.peers.may_be_asked(node, now);
         if shut && task.answered {
             // Nobody waits any more, so a hint is just as good.
-            self.keep_hint(node, task.key.get(), turn);
+            self.hint_write(node, task, turn);
             return Some(State::Failed);
         }
         Some(if long || moving || shut { State::Asked(now) } else { State::Unasked })

@@ -147,7 +147,7 @@ impl Coordinator {
     /// whether the key is hot.
     fn count_hot(&mut self, task: &Task, now: Instant) -> bool {
         if task.asked.kind.may_change() {
-            self.hot_keys.forget(task.key.get());
+            task.keys().for_each(|key| self.hot_keys.forget(key));
             return false;
         }
         !self.may_be_leased(task) && self.hot_keys.count(task.key.get(), now)
@@ -328,7 +328,7 @@ impl Coordinator {
             let is_observed = this.clock.observe(version, turn.now).is_ok();
             if task.asked.kind.may_change() {
                 // A read concurrent with the write may have left a copy of the former value.
-                this.hot_keys.note_written(task.key.get(), turn.now);
+                task.keys().for_each(|key| this.hot_keys.note_written(key, turn.now));
             }
             if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() {
                 // A blind write that a new view interrupted has left a record there. The next

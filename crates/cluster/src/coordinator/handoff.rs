@@ -8,6 +8,7 @@ use super::super::identity::NodeKey;
 use super::super::link::Peer;
 use super::super::message::Message;
 use super::super::store::ReplicaStore;
+use super::operation::Task;
 use super::{Coordinator, Effects, Timer, Turn};
 use ringlane_types::key::Key;
 
@@ -34,6 +35,16 @@ impl Coordinator {
         } else {
             self.missed_replica_at = turn.now;
         }
+    }
+
+    /// The same for all that an operation has written.
+    pub(super) fn hint_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        node: NodeKey,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        task.written_keys().for_each(|key| self.keep_hint(node, key, turn));
     }
 
     /// Delivers the hints of nodes that are back, and drops those that are too old.

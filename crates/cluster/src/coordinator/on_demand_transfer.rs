@@ -8,6 +8,7 @@
 //! Where availability comes before strictness, former holders that are away are not waited for, and
 //! records already here are answered without asking anybody.
 
+use super::super::link::Peer;
 use super::super::message::Message;
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
@@ -19,6 +20,9 @@ use super::replicas::{Replica, State};
 use super::{Coordinator, Effects, Turn};
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
+
+/// Keys of a transaction that begin to be fetched each time it is looked at.
+const FETCHED_AHEAD_MAX: usize = 64;
 
 impl Coordinator {
     /// Whether the operation's key has to be fetched before this core may act on it.
@@ -35,7 +39,29 @@ impl Coordinator {
             },
             _ => u64::MAX,
         };
-        self.must_fetch_key(task.key.get(), task.asked.point, task.fetched_epoch..before, turn)
+        let (point, after) = (task.asked.point, task.fetched_epoch);
+        self.topology.pending_transfer(point, after).is_some()
+            && task.keys().any(|key| self.must_fetch_key(key, point, after..before, turn))
+    }
+
+    /// Begins to fetch those `keys` of a transaction that are not complete here. Returns whether there are any: then
+    /// it has to be tried again later.
+    pub(super) fn fetch_ahead<'k, S: ReplicaStore, O: Effects>(
+        &mut self,
+        keys: impl Iterator<Item = Key<'k>>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let mut keys = keys.peekable();
+        let Some(point) = keys.peek().map(|key| self.point_of(key)) else { return false };
+        let lacking: Vec<_> = keys
+            .filter(|key| self.must_fetch_key(*key, point, 0..u64::MAX, turn))
+            .take(FETCHED_AHEAD_MAX)
+            .collect();
+        let here = Peer { node: self.topology.me, core: self.settings.core };
+        for key in &lacking {
+            self.hold_message(here, *key, b"", turn, Self::begin_fetch);
+        }
+        !lacking.is_empty()
     }
 
     /// Whether `key` has to be fetched first, for a transfer after the first of `epochs` and before
@@ -109,7 +135,7 @@ impl Coordinator {
                 continue;
             }
             let message = Message::Fetch { operation: task.round_id(), epoch, key: task.key.get() };
-            match self.send(task.id, node, task.key.get(), &message, turn) {
+            match self.send(task.id, node, task.key.get(), |out| message.write(out), turn) {
                 Sent::Yes => holder.state = State::Asked(turn.now),
                 Sent::Later => holder.state = State::Congested,
                 Sent::No => {}

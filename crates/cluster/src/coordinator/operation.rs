@@ -10,12 +10,14 @@ use super::super::record::RecordBuf;
 use super::super::version::Version;
 use super::ClientRef;
 use super::phase::Phase;
+use super::transaction::Transaction;
 use ringlane_ring::Point;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
-use ringlane_types::key::{Database, KeyBuf};
-use ringlane_types::request::{Allowance, Consistency, Operation as Command};
+use ringlane_types::key::{Database, Key, KeyBuf};
+use ringlane_types::request::{Allowance, Consistency, Operation as Command, Request};
 use ringlane_types::time::Instant;
+use ringlane_types::transaction::steps_of;
 
 /// Capacity that a finished operation's buffers may keep.
 pub(super) const BYTES_KEPT: usize = 4 << 10;
@@ -27,7 +29,8 @@ pub(super) enum Origin {
     Client(ClientRef),
     /// Another node, which forwarded the request and waits for the answer to its own operation.
     Node(Peer, OperationId),
-    /// Another node, whose message waits until this core has what it asks about.
+    /// Another node, whose message waits until this core has what it asks about. Without a message nobody
+    /// waits: the key is only to be fetched.
     Message(Peer),
 }
 
@@ -133,6 +136,8 @@ pub(super) struct Task {
     pub response: Vec<u8>,
     /// The record that a guarded write replaced here.
     pub prior: RecordBuf,
+    /// All keys, if it is a transaction.
+    pub transaction: Option<Box<Transaction>>,
 }
 
 impl Task {
@@ -154,7 +159,36 @@ impl Task {
             request,
             response,
             prior,
+            transaction: None,
         }
+    }
+
+    /// Notes what `request` is about. False if it is a malformed transaction.
+    #[inline]
+    pub(super) fn set_keys(&mut self, request: &Request<'_>) -> bool {
+        self.key.set(request.full_key());
+        let Some(steps) = steps_of(&request.operation) else { return true };
+        self.transaction = Transaction::of(request, steps);
+        self.transaction.is_some()
+    }
+
+    /// Its key, or all keys of a transaction.
+    #[inline]
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key<'_>> {
+        self.keys_or_written(false)
+    }
+
+    /// Those of them that its write has changed.
+    #[inline]
+    pub(super) fn written_keys(&self) -> impl Iterator<Item = Key<'_>> {
+        self.keys_or_written(true)
+    }
+
+    #[inline]
+    fn keys_or_written(&self, only_written: bool) -> impl Iterator<Item = Key<'_>> {
+        let mut several = self.transaction.as_ref().map(|it| it.keys(only_written));
+        let mut only = Some(self.key.get());
+        std::iter::from_fn(move || several.as_mut().map_or_else(|| only.take(), Iterator::next))
     }
 
     /// Replicas are about to be asked something else. A late reply to what they were asked before must not count:
@@ -185,6 +219,7 @@ impl Task {
     /// It has ended and holds nothing but some capacity for the next one.
     pub(super) fn clear(&mut self) {
         self.release();
+        self.transaction = None;
         self.key.database = Database::FIRST;
         self.key.bytes.clear();
         self.key.bytes.shrink_to(BYTES_KEPT);
@@ -227,7 +262,8 @@ impl Task {
 
     /// Bytes of its key, request, response and former value.
     pub(super) fn held_bytes(&self) -> usize {
-        self.key.bytes.len() + self.request.len() + self.response.len() + self.prior.value_bytes()
+        let own = self.key.bytes.len() + self.request.len() + self.response.len();
+        own + self.prior.value_bytes() + self.transaction.as_ref().map_or(0, |it| it.held_bytes())
     }
 }
 

@@ -141,9 +141,11 @@ impl RangeTransfers {
 
     /// The key with this hash has been fetched from enough of its former holders.
     pub(super) fn note_fetched(&mut self, key: KeyHash) {
-        if self.fetched.len() < FETCHED_MAX {
-            self.fetched.insert(key);
+        // The latest are kept: a transaction waits until all its keys are among them.
+        if self.fetched.len() == FETCHED_MAX {
+            self.fetched.clear();
         }
+        self.fetched.insert(key);
         assert!(self.fetched.len() <= FETCHED_MAX);
     }
 

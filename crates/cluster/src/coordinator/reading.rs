@@ -51,6 +51,9 @@ impl Coordinator {
             true => self.promise_own(task, turn),
             false => Version::NONE,
         };
+        if let Some(transaction) = &mut task.transaction {
+            transaction.begin_read(self.topology.stamp(), turn);
+        }
         let known = turn.held_version(task.key.get());
         assert!(promise == Version::NONE || promise > known, "what is promised is yet to come");
         let state =
@@ -90,8 +93,10 @@ impl Coordinator {
         let version = self.clock.next(turn.now);
         assert!(version > task.version, "versions of one node only grow");
         task.version = version;
-        let promised = self.promises.make(self.hash(task.key.get()).to_bits(), version);
-        debug_assert!(promised.is_ok(), "it is newer than all that was heard of");
+        for key in task.keys() {
+            let promised = self.promises.make(self.hash(key).to_bits(), version);
+            debug_assert!(promised.is_ok(), "it is newer than all that was heard of");
+        }
         version
     }
 
@@ -124,9 +129,12 @@ impl Coordinator {
                     continue;
                 }
                 let Read { stamp, known, promise, .. } = *read;
-                let message =
-                    Message::Read { operation: task.round_id(), stamp, known, promise, key };
-                match self.send(task.id, node, key, &message, turn) {
+                let operation = task.round_id();
+                let write = |out: &mut _| match &task.transaction {
+                    None => Message::Read { operation, stamp, known, promise, key }.write(out),
+                    Some(transaction) => transaction.read_message(task).write(out),
+                };
+                match self.send(task.id, node, key, write, turn) {
                     Sent::Yes => {
                         replica.state = State::Asked(turn.now);
                         under_way += 1;
@@ -161,14 +169,19 @@ impl Coordinator {
         assert!(!guarded || read.promise == task.version, "what was promised is written");
         let promised_since =
             guarded && self.promise_against(task.key.get(), read.promise).is_some();
-        if read.is_outdated(held) || promised_since {
+        let transaction = task.transaction.as_deref();
+        if read.is_outdated(held)
+            || promised_since
+            || transaction.is_some_and(|it| self.is_overtaken(it, read.promise, turn))
+        {
             return Step::Read;
         }
         let matters = task.asked.kind != Kind::Overwrite;
-        if held == Version::NONE
-            && matters
-            && self.settings.replication.may_miss_writes(read.needed)
-        {
+        let lacks_record = match transaction {
+            None => held == Version::NONE,
+            Some(_) => task.keys().any(|key| turn.held(key).is_none()),
+        };
+        if lacks_record && matters && self.settings.replication.may_miss_writes(read.needed) {
             let Some(since) = read.searches_since else {
                 read.searches_since = Some(turn.now);
                 return self.read(operation, REPLICAS_MAX, turn);
@@ -178,7 +191,9 @@ impl Coordinator {
             }
         }
         assert!(!guarded || held < read.promise, "a computed write is newer than its base");
-        self.repair(task.key.get(), read, held, turn);
+        if transaction.is_none() {
+            self.repair(task.key.get(), read, held, turn);
+        }
         Step::Perform
     }
 

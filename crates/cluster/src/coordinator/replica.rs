@@ -203,7 +203,7 @@ impl Coordinator {
     }
 
     /// If another node asks for it, promises to accept no write older than its own.
-    fn promise<S: ReplicaStore, O: Effects>(
+    pub(super) fn promise<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
         version: Version,
@@ -298,7 +298,7 @@ impl Coordinator {
     }
 }
 
-fn reply_read<S: ReplicaStore, O: Effects>(
+pub(super) fn reply_read<S: ReplicaStore, O: Effects>(
     to: Peer,
     operation: OperationId,
     outcome: ReadOutcome<'_>,
@@ -309,7 +309,7 @@ fn reply_read<S: ReplicaStore, O: Effects>(
     }
 }
 
-fn reply_write<S: ReplicaStore, O: Effects>(
+pub(super) fn reply_write<S: ReplicaStore, O: Effects>(
     to: Peer,
     operation: OperationId,
     outcome: WriteOutcome,

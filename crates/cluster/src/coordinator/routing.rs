@@ -44,7 +44,11 @@ impl Coordinator {
             return self.forward(operation, &members, turn);
         }
         if self.must_fetch(&operation.task, turn) {
-            return Step::Fetch;
+            if operation.task.transaction.is_none() {
+                return Step::Fetch;
+            }
+            self.fetch_ahead(operation.task.keys(), turn);
+            return Step::Wait;
         }
         self.coordinate(operation, &members, turn)
     }
@@ -63,7 +67,9 @@ impl Coordinator {
             Origin::Node(..) => self.counters.served += 1,
             Origin::Message(from) => {
                 task.set_answered();
-                self.resume(from, &task.request, turn);
+                if !task.request.is_empty() {
+                    self.resume(from, &task.request, turn);
+                }
                 return Step::End(Ending::Answered);
             }
         }

@@ -4,10 +4,11 @@ use super::super::link::Peer;
 use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
-use super::operation::{Asked, Kind, Origin, Versioning};
+use super::operation::{Asked, Ending, Kind, Origin, Step, Versioning};
 use super::{Coordinator, Effects, Turn};
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Operation as Command, Request, Store};
+use ringlane_types::transaction::steps_of;
 
 impl Coordinator {
     /// Another node forwards a request.
@@ -27,7 +28,7 @@ impl Coordinator {
             Ok(request) if !is_sendable(&request.operation) => {
                 self.reply_not_begun(from, asked, turn);
             }
-            Ok(request) if alone => {
+            Ok(request) if alone && steps_of(&request.operation).is_none() => {
                 // Another node hashes with another seed.
                 request.hash = self.hash(request.full_key());
                 if self.answer_must_wait(from, request, turn) {
@@ -62,9 +63,12 @@ impl Coordinator {
         if forward.is_fixed {
             operation.task.versioning = Versioning::Fixed(forward.after);
         }
-        operation.task.key.set(request.full_key());
+        // Only a single write has a version of the asking node.
+        let is_whole = operation.task.set_keys(request)
+            && !(forward.is_fixed && operation.task.transaction.is_some());
         operation.task.request.extend_from_slice(forward.request);
         self.start(operation, turn, |this, operation, turn| match waits {
+            _ if !is_whole => Step::End(Ending::NotBegun),
             true => this.congest(operation, from),
             false => this.route(operation, turn),
         });

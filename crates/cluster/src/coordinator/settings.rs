@@ -28,6 +28,8 @@ pub struct CoordinatorSettings {
     pub operation_bytes_max: usize,
     /// Values longer than this leave in pieces, and wait for room where they are read.
     pub long_bytes: usize,
+    /// Bytes of what a transaction changes, and of its answers: each must fit into one message.
+    pub transaction_bytes_max: usize,
     /// Bounds of the hints.
     pub hints: HintSettings,
     /// When a key is hot. Where quorums promise more than a copy can keep, it is leased instead.
@@ -61,6 +63,7 @@ impl CoordinatorSettings {
             operations_max: 1 << 16,
             operation_bytes_max: 64 << 20,
             long_bytes: LONG_BYTES,
+            transaction_bytes_max: 1 << 20,
             hints: HintSettings::default(),
             hot_keys: HotKeySettings::default(),
             leases: LeaseSettings::default(),

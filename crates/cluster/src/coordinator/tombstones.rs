@@ -32,10 +32,11 @@ impl Coordinator {
         if write.applied() == write.replicas.len() {
             return;
         }
-        let key = task.key.get();
-        let is_harmless = turn.store.read(key, turn.now).is_some_and(|held| {
-            held.version > write.version
-                || held.visible(turn.now).is_some_and(|live| live.deadline.is_never())
+        let is_harmless = task.written_keys().all(|key| {
+            turn.store.read(key, turn.now).is_some_and(|held| {
+                held.version > write.version
+                    || held.visible(turn.now).is_some_and(|live| live.deadline.is_never())
+            })
         });
         for replica in write.replicas.iter().filter(|_| !is_harmless) {
             match replica.state {
@@ -44,7 +45,7 @@ impl Coordinator {
                 }
                 // Perhaps by a promise alone, to a write that will never come.
                 State::Answered(Ack::Superseded) if task.answered => {
-                    self.keep_hint(replica.node, key, turn)
+                    self.hint_write(replica.node, task, turn)
                 }
                 _ => self.missed_replica_at = turn.now,
             }

@@ -22,12 +22,21 @@ use super::congested::Sent;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Ack, Phase, Verdict, Write};
 use super::replicas::{Replica, Replicas, State};
+use super::transaction::Transaction;
 use super::{Coordinator, Effects, Members, Turn};
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
 use ringlane_types::key::Key;
-use ringlane_types::request::{Operation as Command, Response};
+use ringlane_types::request::{Operation as Command, Request, Response};
 use ringlane_types::time::Instant;
+
+/// What replicas are sent.
+enum Payload<'p> {
+    /// The record held here. It may be newer than a guarded write, but then it was computed from that.
+    Record(Record<'p>),
+    /// The records as a transaction has left them.
+    Transaction(&'p Transaction),
+}
 
 impl Coordinator {
     /// Whether requests of this kind are computed from the current record and must not be applied
@@ -49,6 +58,9 @@ impl Coordinator {
         assert!(!task.answered, "what nobody waits for is not performed");
         assert!(self.topology.is_among(members), "only a replica performs");
         assert!(!matches!(task.asked.origin, Origin::Message(_)), "a message is resumed");
+        if task.transaction.is_some() {
+            return self.perform_transaction(operation, members, turn);
+        }
         if kind == Kind::LeaseRead
             && turn.held(task.key.get()).is_some_and(|held| held.offers_lease)
         {
@@ -97,8 +109,21 @@ impl Coordinator {
         assert!(version >= task.version, "a repeated write has a newer version");
         task.version = version;
         self.revoke_leases(task.id, task.key.get(), turn);
+        self.begin_write(operation, base, members, turn)
+    }
+
+    /// Starts sending the other `members` what was written here, computed from `base` if it is guarded.
+    pub(super) fn begin_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        base: Option<Version>,
+        members: &Members,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        let version = task.version;
         task.begin_round();
-        assert!(version != Version::NONE && base.is_some() == guarded);
+        assert!(version != Version::NONE && base.is_some() == self.is_guarded(task.asked.kind));
         let here = State::Answered(Ack::Applied);
         let state = |node| if node == self.topology.me { here } else { State::Unasked };
         operation.phase = Phase::Writing(Write {
@@ -169,10 +194,23 @@ impl Coordinator {
         // In place: moving it right after it was written would stall on store forwarding.
         let mut decoded = codec::decode_request(&task.request);
         let request = decoded.as_mut().expect("checked at first");
-        request.hash = self.hash(request.full_key());
         task.response.clear();
-        turn.store.execute(request, version, turn.now, &mut task.response);
-        if version != Version::NONE && is_refused_set(&request.operation, &task.response) {
+        self.execute_request(request, version, &mut task.response, turn);
+    }
+
+    /// Performs one request on the own store, and appends its response.
+    #[inline]
+    pub(super) fn execute_request<S: ReplicaStore, O: Effects>(
+        &self,
+        request: &mut Request<'_>,
+        version: Version,
+        responses: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        request.hash = self.hash(request.full_key());
+        let start = responses.len();
+        turn.store.execute(request, version, turn.now, responses);
+        if version != Version::NONE && is_refused_set(&request.operation, &responses[start..]) {
             // The old value is gone here, so the others must not keep it.
             let gone = Record::deleted(version);
             turn.store.merge(request.full_key(), &gone, turn.now);
@@ -191,16 +229,18 @@ impl Coordinator {
         let mut unreached = ArrayVec::<NodeKey, REPLICAS_MAX>::new();
         let Turn { now, store, effects } = turn;
         let record = self.attempts.replicate(task.key.get(), *store, *now);
-        let held = record.as_ref().map_or(Version::NONE, |record| record.version);
-        let follows = self.follows(held, task, write);
+        let payload = match &task.transaction {
+            Some(transaction) => Some(Payload::Transaction(transaction)),
+            None => record.filter(|it| self.follows(it.version, task, write)).map(Payload::Record),
+        };
         for at in 0..write.replicas.len() {
             let Replica { node, boot, state } = write.replicas.at(at);
             if state != State::Unasked {
                 continue;
             }
-            let state = match &record {
-                Some(record) if follows => {
-                    match self.send_write(task, write, (node, boot), record, *now, *effects) {
+            let state = match &payload {
+                Some(payload) => {
+                    match self.send_write(task, write, (node, boot), payload, *now, *effects) {
                         Sent::Yes => State::Asked(*now),
                         Sent::Later => State::Congested,
                         Sent::No if write.base.is_some() => State::Answered(Ack::Unreached),
@@ -212,36 +252,37 @@ impl Coordinator {
                 }
                 // Something newer that was not computed from ours has arrived here, or ours is no
                 // longer here. Sending the record here would not tell the others of ours.
-                _ => State::Answered(Ack::Superseded),
+                None => State::Answered(Ack::Superseded),
             };
             write.replicas.set(at, state);
         }
         for node in unreached {
-            self.keep_hint(node, task.key.get(), turn);
+            self.hint_write(node, task, turn);
         }
         self.evaluate_acks(operation, turn)
     }
 
-    /// Sends a replica the record held here. It may be newer than a guarded write, but then it was
-    /// computed from that.
+    /// Sends a replica the write.
     fn send_write(
         &mut self,
         task: &Task,
         write: &Write,
         (node, boot): (NodeKey, Boot),
-        record: &Record<'_>,
+        payload: &Payload<'_>,
         now: Instant,
         effects: &mut impl Effects,
     ) -> Sent {
-        assert!(record.version >= write.version, "what is sent includes the write");
         assert!(node != self.topology.me, "the own store has it");
         if !self.topology.is_present(node, boot) || !self.topology.peers.admits(node, now) {
             return Sent::No;
         }
         let key = task.key.get();
         let Some(to) = self.topology.peer(node, key) else { return Sent::No };
-        let record = *record;
-        let out = match effects.request_buffer(to, record.value_bytes()) {
+        let bytes = match payload {
+            Payload::Record(record) => record.value_bytes(),
+            Payload::Transaction(transaction) => transaction.message_bytes(),
+        };
+        let out = match effects.request_buffer(to, bytes) {
             PeerBuffer::Open(out) => out,
             PeerBuffer::Full => {
                 self.topology.peers.not_sent(node, now);
@@ -253,6 +294,14 @@ impl Coordinator {
                 return Sent::No;
             }
         };
+        let record = match *payload {
+            Payload::Record(record) => record,
+            Payload::Transaction(transaction) => {
+                transaction.write_message(task, write).write(out);
+                return Sent::Yes;
+            }
+        };
+        assert!(record.version >= write.version, "what is sent includes the write");
         let own = record.version == write.version;
         let guard = write.base.filter(|_| own);
         if !own {
@@ -274,7 +323,7 @@ impl Coordinator {
         };
         assert!(write.needed >= 1 && write.version == task.version);
         if !task.answered && write.applied() >= write.needed as usize {
-            if self.grants.delay_write(task.key.get(), turn.now) {
+            if task.written_keys().any(|key| self.grants.delay_write(key, turn.now)) {
                 return Step::Wait;
             }
             // The promise to clients: an acknowledged write is on a write quorum, this node included.
@@ -288,7 +337,7 @@ impl Coordinator {
         match write.verdict(task.answered) {
             Verdict::Wait => Step::Wait,
             Verdict::Done => {
-                self.hint_refusers(task.key.get(), write, turn);
+                self.hint_refusers(task, write, turn);
                 Step::End(Ending::Answered)
             }
             Verdict::Retry => {
@@ -301,7 +350,7 @@ impl Coordinator {
                 self.counters.write_retries += 1;
                 assert!(!task.answered && write.applied() == 1, "only this node has it");
                 if !self.end_attempt(task, write) {
-                    self.hint_refusers(task.key.get(), write, turn);
+                    self.hint_refusers(task, write, turn);
                     return Step::End(Ending::Uncertain);
                 }
                 self.roll_back(task, write, turn);
@@ -309,7 +358,7 @@ impl Coordinator {
                 Step::Wait
             }
             Verdict::Short => {
-                self.hint_refusers(task.key.get(), write, turn);
+                self.hint_refusers(task, write, turn);
                 let (needed, reached) = (write.needed, write.applied() as u8);
                 Step::End(Ending::Short { needed, reached })
             }
@@ -320,13 +369,13 @@ impl Coordinator {
     /// the condition.
     fn hint_refusers<S: ReplicaStore, O: Effects>(
         &mut self,
-        key: Key<'_>,
+        task: &Task,
         write: &Write,
         turn: &mut Turn<'_, S, O>,
     ) {
         for replica in write.replicas.iter() {
             if matches!(replica.state, State::Answered(Ack::Conflict | Ack::Unreached)) {
-                self.keep_hint(replica.node, key, turn);
+                self.hint_write(replica.node, task, turn);
             }
         }
     }
@@ -334,12 +383,14 @@ impl Coordinator {
     /// Whether version `held` includes the write: it is that write, or was computed here from it.
     fn follows(&self, held: Version, task: &Task, write: &Write) -> bool {
         let computed = || self.attempts.follows(task.key.get(), held, write.version);
-        held == write.version || write.base.is_some() && computed()
+        // One key says nothing about the others of a transaction.
+        task.transaction.is_none() && (held == write.version || write.base.is_some() && computed())
     }
 
     /// The write is decided. Returns whether it was an attempt that nobody had seen.
     pub(super) fn end_attempt(&mut self, task: &Task, write: &Write) -> bool {
-        write.base.is_some() && self.attempts.end(task.key.get(), write.version)
+        let is_seen = |key: &Key<'_>| !self.attempts.end(*key, write.version);
+        write.base.is_some() && task.written_keys().filter(is_seen).count() == 0
     }
 
     fn roll_back<S: ReplicaStore, O: Effects>(
@@ -348,9 +399,12 @@ impl Coordinator {
         write: &Write,
         turn: &mut Turn<'_, S, O>,
     ) {
+        assert!(!write.sent_again && !task.answered, "nobody else may have it");
+        if let Some(transaction) = &task.transaction {
+            return transaction.roll_back(write.version, turn);
+        }
         let prior = task.prior.get();
         assert!(write.base == Some(prior.version), "what was there is restored");
-        assert!(!write.sent_again && !task.answered, "nobody else may have it");
         let prior = (prior.version != Version::NONE).then_some(&prior);
         turn.store.roll_back(task.key.get(), write.version, prior, turn.now);
         debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
@@ -426,7 +480,7 @@ impl Coordinator {
         let members = self.topology.members(task.asked.point);
         let here = self.topology.is_among(&members);
         if !here || self.must_fetch(task, turn) {
-            self.hint_refusers(task.key.get(), write, turn);
+            self.hint_refusers(task, write, turn);
             // The new replicas must now decide whether it holds; only a blind write can be
             // restarted.
             return match (task.answered, write.base) {
@@ -457,7 +511,7 @@ impl Coordinator {
         for replica in write.replicas.iter_mut() {
             if !matches!(replica.state, State::Answered(Ack::Applied | Ack::Superseded)) {
                 replica.state = State::Failed;
-                self.keep_hint(replica.node, task.key.get(), turn);
+                self.hint_write(replica.node, task, turn);
             }
         }
         let (needed, reached) = (write.needed, write.applied() as u8);

@@ -1,0 +1,150 @@
+//! Messages about all keys of a transaction at once. Answers without records are those for single keys.
+
+use super::{OperationId, behind_length, read_record, write_record};
+use crate::record::Record;
+use crate::version::Version;
+use ringlane_types::key::Key;
+use ringlane_types::transaction::STEPS_MAX;
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+const READ: u8 = 24;
+pub(super) const RECORDS: u8 = 25;
+const WRITE: u8 = 26;
+
+/// One message about the keys of a transaction. `entries` is a list of [`Entry`].
+#[derive(Clone, Copy, Debug)]
+pub enum TransactionMessage<'b> {
+    /// Promise a version for all these keys, and send what you have that is newer than their versions.
+    Read {
+        /// The reader's operation.
+        operation: OperationId,
+        /// Digest of its roster.
+        stamp: u64,
+        /// The version under which it will write.
+        promise: Version,
+        /// The keys, with what the reader knows.
+        entries: &'b [u8],
+    },
+    /// Answer to [`TransactionMessage::Read`]: it is promised.
+    Records {
+        /// The reader's operation.
+        operation: OperationId,
+        /// Whether there was room for all newer records.
+        is_complete: bool,
+        /// Those records.
+        entries: &'b [u8],
+    },
+    /// Apply all these records or none, and report the outcome.
+    Write {
+        /// The writer's operation.
+        operation: OperationId,
+        /// Digest of its roster.
+        stamp: u64,
+        /// That of all records.
+        version: Version,
+        /// Whether it was promised under this very roster.
+        is_promised: bool,
+        /// All keys, with the versions that it was computed from, and records for those that it has changed.
+        entries: &'b [u8],
+    },
+}
+
+/// What a message says about one key.
+#[derive(Clone, Copy, Debug)]
+pub struct Entry<'b> {
+    /// The key.
+    pub key: Key<'b>,
+    /// The version that the coordinator knows, or knew before it wrote.
+    pub known: Version,
+    /// A newer record.
+    pub record: Option<Record<'b>>,
+}
+
+impl<'b> Entry<'b> {
+    /// Appends it to a list.
+    pub fn write(&self, entries: &mut Vec<u8>) {
+        behind_length(entries, |out| {
+            out.put_key(self.key);
+            out.put_u64(self.known.0);
+            self.record.iter().for_each(|record| write_record(record, out));
+        });
+    }
+
+    /// The entries of a list that [`TransactionMessage::read`] has accepted.
+    pub fn all(entries: &'b [u8]) -> impl Iterator<Item = Self> {
+        Reader::new(entries).longs().flatten().flat_map(Self::read)
+    }
+
+    fn read(entry: &'b [u8]) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(entry);
+        let (key, known) = (reader.key()?, Version(reader.u64()?));
+        let record = (reader.left() > 0).then(|| read_record(&mut reader)).transpose()?;
+        reader.end()?;
+        Ok(Self { key, known, record })
+    }
+}
+
+impl<'b> TransactionMessage<'b> {
+    /// Whether `message` is one of these.
+    #[inline]
+    pub fn is_one(message: &[u8]) -> bool {
+        matches!(message.first(), Some(READ..=WRITE))
+    }
+
+    /// Appends the message, behind its length.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        behind_length(out, |out| match *self {
+            Self::Read { operation, stamp, promise, entries } => {
+                out.put_u8(READ);
+                [operation.0, stamp, promise.0].into_iter().for_each(|number| out.put_u64(number));
+                out.put(entries);
+            }
+            Self::Records { operation, is_complete, entries } => {
+                out.put_u8(RECORDS);
+                out.put_u64(operation.0);
+                out.put_u8(is_complete.into());
+                out.put(entries);
+            }
+            Self::Write { operation, stamp, version, is_promised, entries } => {
+                out.put_u8(WRITE);
+                [operation.0, stamp, version.0].into_iter().for_each(|number| out.put_u64(number));
+                out.put_u8(is_promised.into());
+                out.put(entries);
+            }
+        });
+    }
+
+    /// Decodes the message `bytes`, and checks its entries.
+    pub fn read(bytes: &'b [u8]) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(bytes);
+        let (tag, operation) = (reader.u8()?, OperationId(reader.u64()?));
+        let message = match tag {
+            READ => {
+                let (stamp, promise) = (reader.u64()?, Version(reader.u64()?));
+                Self::Read { operation, stamp, promise, entries: reader.rest() }
+            }
+            RECORDS => {
+                let is_complete = reader.u8()? == 1;
+                Self::Records { operation, is_complete, entries: reader.rest() }
+            }
+            WRITE => {
+                let (stamp, version) = (reader.u64()?, Version(reader.u64()?));
+                let is_promised = reader.u8()? == 1;
+                Self::Write { operation, stamp, version, is_promised, entries: reader.rest() }
+            }
+            _ => return Err(CodecError::Unknown),
+        };
+        let (Self::Read { entries, .. }
+        | Self::Records { entries, .. }
+        | Self::Write { entries, .. }) = message;
+        for (count, entry) in Reader::new(entries).longs().enumerate() {
+            let record = Entry::read(entry?)?.record;
+            let is_foreign = matches!(message, Self::Write { version, .. }
+                if record.is_some_and(|record| record.version != version));
+            if count == STEPS_MAX || is_foreign {
+                return Err(CodecError::Unknown);
+            }
+        }
+        Ok(message)
+    }
+}
