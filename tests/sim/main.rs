@@ -10,6 +10,7 @@
 //! ```text
 //! RINGLANE_SIM_SEEDS=100000 cargo test --release --test sim -- --nocapture
 //! RINGLANE_SIM_SEED=4711 cargo test --test sim one_seed -- --nocapture
+//! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_TRANSACTIONS=1 cargo test --test sim one_seed -- --nocapture
 //! RINGLANE_SIM_NODES=100 cargo test --profile sim --test sim a_large_cluster -- --nocapture
 //! ```
 
@@ -115,6 +116,35 @@ fn no_two_steps_of_a_contended_counter_lead_to_the_same_number() {
     assert!(totals.acknowledged > count * 50 && totals.retries > 0, "{totals:?}");
 }
 
+fn with_transactions(seed: u64) -> Options {
+    Options { transactions: true, ..Options::of_seed(seed) }
+}
+
+#[test]
+fn transactions_keep_one_order_and_their_conditions_whatever_fails() {
+    let count =
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 20 } else { 300 });
+    let first = setting("RINGLANE_SIM_FIRST").unwrap_or(1);
+    let totals = run_seeds(first, count, with_transactions).0;
+    println!("{count} seeds: {totals:?}");
+    assert!(totals.transactions > count * 20 && totals.crashes > 0 && totals.joins > 0);
+}
+
+#[test]
+fn transactions_on_the_same_keys_take_place_whole_beside_other_writes() {
+    let calm = |seed| Options { transactions: true, ..Options::without_faults(seed) };
+    let totals = run_seeds(1, if cfg!(debug_assertions) { 10 } else { 100 }, calm).0;
+    println!("{totals:?}");
+    assert!(totals.transactions > 1000 && totals.unclear * 500 < totals.transactions);
+}
+
+#[test]
+fn a_transaction_that_replicas_apply_in_part_is_caught() {
+    let sabotage = Some(Sabotage::SendHalfTransactions);
+    let run = |seed| World::run(seed, Options { sabotage, ..with_transactions(seed) });
+    println!("{}", (1..100).find_map(|seed| run(seed).err()).expect("it is found out"));
+}
+
 #[test]
 fn one_seed() {
     let Some(seed) = setting("RINGLANE_SIM_SEED") else {
@@ -122,6 +152,7 @@ fn one_seed() {
         return;
     };
     let mut options = Options::of_seed(seed);
+    options.transactions = setting("RINGLANE_SIM_TRANSACTIONS").is_some();
     options.trace = setting("RINGLANE_SIM_TRACE").is_some();
     match World::run(seed, options) {
         Ok(figures) => println!("seed {seed}: {figures:?}"),

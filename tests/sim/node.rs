@@ -12,7 +12,8 @@ use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster::message::{
-    LeaseMessage, Message, Messages, NodeMessage, OperationId, ReadOutcome,
+    Entry, LeaseMessage, Message, Messages, NodeMessage, OperationId, ReadOutcome,
+    TransactionMessage,
 };
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::view::View;
@@ -40,6 +41,7 @@ pub enum Answer {
     Unclear,
     /// Not performed: the value has this many bytes, more than the allowance. The request comes back.
     Over(u32, Vec<u8>),
+    Data(Vec<u8>),
     Other,
 }
 
@@ -62,6 +64,7 @@ impl Answer {
             Response::OverAllowance { value_bytes, request } => {
                 Answer::Over(*value_bytes, request.to_vec())
             }
+            Response::Data(data) => Answer::Data(data.0.to_vec()),
             _ => Answer::Other,
         }
     }
@@ -219,6 +222,8 @@ impl TurnEffects<'_> {
                         NodeMessage::Pulled { epoch, cursor, next, expected_bytes: 0, merges: &[] }
                             .write(&mut kept);
                     }
+                    _ if sabotage == Some(Sabotage::SendHalfTransactions)
+                        && write_half(message, &mut kept) => {}
                     _ => {
                         kept.extend_from_slice(&(message.len() as u32).to_le_bytes());
                         kept.extend_from_slice(message);
@@ -234,6 +239,17 @@ impl TurnEffects<'_> {
             .filter(|(_, _, body)| !body.is_empty())
             .collect()
     }
+}
+
+/// Writes the first key of a transaction's write only. False if `message` is something else.
+fn write_half(message: &[u8], out: &mut Vec<u8>) -> bool {
+    let mut half = Vec::new();
+    let Ok(mut message) = TransactionMessage::read(message) else { return false };
+    let TransactionMessage::Write { entries, .. } = &mut message else { return false };
+    Entry::all(entries).take(1).for_each(|entry| entry.write(&mut half));
+    *entries = &half;
+    message.write(out);
+    true
 }
 
 impl Node {

@@ -32,6 +32,8 @@ pub enum Sabotage {
     HideLostTombstones,
     /// Cores do not tell that writes have missed a replica.
     HideMissedReplicas,
+    /// Replicas are sent one key of a transaction only.
+    SendHalfTransactions,
 }
 
 /// What a run is like.
@@ -65,6 +67,8 @@ pub struct Options {
     pub leases: bool,
     /// Whether nodes keep saying that they have lost tombstones, so that dead ones are forgotten at once.
     pub forgets_early: bool,
+    /// Whether clients ask for transactions, and for single keys of those.
+    pub transactions: bool,
     pub keeps_hints: bool,
     pub compare_every: Duration,
     pub sabotage: Option<Sabotage>,
@@ -94,6 +98,7 @@ impl Options {
             zones: [0, 0, 2, 3][random.random_range(0..4)],
             leases: random.random_range(0..3) == 0,
             forgets_early: random.random_range(0..6) == 0,
+            transactions: false,
             keeps_hints: true,
             compare_every: Duration::from_secs(2),
             sabotage: None,
@@ -120,6 +125,7 @@ impl Options {
 pub struct Figures {
     pub acknowledged: u64,
     pub unclear: u64,
+    pub transactions: u64,
     pub crashes: u64,
     /// Those while another node was dead, and replaced.
     pub crashes_beyond: u64,
@@ -155,6 +161,7 @@ impl Figures {
     pub fn add(&mut self, other: &Figures) {
         self.acknowledged += other.acknowledged;
         self.unclear += other.unclear;
+        self.transactions += other.transactions;
         self.crashes += other.crashes;
         self.crashes_beyond += other.crashes_beyond;
         self.partitions += other.partitions;

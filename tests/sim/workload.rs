@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
+use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, KeyBuf};
 use ringlane_types::request::{
@@ -14,6 +15,10 @@ use ringlane_types::time::{Deadline, Instant};
 
 use crate::checks::{Counter, Register};
 use crate::node::Answer;
+
+mod transactions;
+
+use transactions::{Counting, Pairs};
 
 /// A client's request that has not been answered.
 #[derive(Clone, Debug)]
@@ -26,6 +31,7 @@ pub enum Asked {
     /// The first half of a compare and store.
     Look(String),
     CompareAndStore(String, u64),
+    Transaction(Counting),
 }
 
 /// One client.
@@ -54,6 +60,8 @@ pub enum Kind {
     CompareAndSet(u64),
     Delete,
     Increment,
+    /// On the keys of a number, if the first has this token. The value of its request is its steps.
+    Transaction(u32, Option<u64>),
 }
 
 impl Owned {
@@ -80,6 +88,9 @@ impl Owned {
             Kind::Set => store(StoreMode::Set, None),
             Kind::Add => store(StoreMode::Add, None),
             Kind::CompareAndSet(token) => store(StoreMode::Set, Some(token)),
+            Kind::Transaction(..) => {
+                Operation::Call(Call::new(Function::Transaction, Arguments(&self.value)))
+            }
             Kind::Delete => Operation::Delete(Delete::default()),
             Kind::Increment => Operation::Arithmetic(Arithmetic {
                 create: Some((1, Deadline::NEVER)),
@@ -96,6 +107,10 @@ pub struct Workload {
     pub clients: Vec<Client>,
     registers: BTreeMap<String, Register>,
     counters: BTreeMap<String, Counter>,
+    pairs: BTreeMap<u32, Pairs>,
+    /// Whether clients ask for transactions, and how many of these were performed.
+    pub has_transactions: bool,
+    pub transactions: u64,
     keys: u32,
     pause_max: u64,
     next_value: u64,
@@ -123,6 +138,9 @@ impl Workload {
             clients,
             registers: BTreeMap::new(),
             counters: BTreeMap::new(),
+            pairs: BTreeMap::new(),
+            has_transactions: false,
+            transactions: 0,
             keys: random.random_range(1..12),
             pause_max: random.random_range(20..400),
             next_value: 0,
@@ -154,6 +172,11 @@ impl Workload {
 
     /// What client `number` asks for next.
     pub fn ask(&mut self, number: usize, now: Instant) -> Owned {
+        if self.has_transactions {
+            let (asked, owned) = self.ask_beside_transactions(number, now);
+            self.clients[number].waiting = Some((asked, now));
+            return owned;
+        }
         let reads = self.writes_one_in > 1 && self.random.random_range(0..self.writes_one_in) > 0;
         let pick = if reads { 99 } else { self.random.random_range(0..self.picks) };
         let key = self.random.random_range(0..self.keys);
@@ -287,6 +310,9 @@ impl Workload {
             }
             (Asked::CompareAndStore(..), Answer::Exists | Answer::NotFound | Answer::NotStored) => {
                 Ok(())
+            }
+            (Asked::Transaction(counting), answer) => {
+                self.check_transaction(counting, answer, (began, now))
             }
             (asked, answer) => Err(format!("{asked:?} was answered {answer:?}")),
         }

@@ -21,7 +21,7 @@ use crate::agenda::{Due, Happening};
 use crate::network::Network;
 use crate::node::{Answer, Node, Wants};
 use crate::options::{Figures, Options};
-use crate::workload::Workload;
+use crate::workload::{Kind, Workload};
 
 mod copies;
 mod faults;
@@ -86,6 +86,7 @@ impl World {
             network.delay_max = 100;
             workload.contend();
         }
+        workload.has_transactions = options.transactions;
         if options.leases {
             workload.read_mostly();
         }
@@ -140,7 +141,7 @@ impl World {
             match self.differences() {
                 None => {
                     self.gather();
-                    return Ok(());
+                    return self.workload.check_pairs();
                 }
                 Some(difference) => why = difference,
             }
@@ -436,7 +437,10 @@ impl World {
             return;
         }
         let at = able[self.random.random_range(0..able.len())];
-        let owned = self.workload.ask(client, now);
+        let mut owned = self.workload.ask(client, now);
+        if let Kind::Transaction(number, token) = owned.kind {
+            owned.value = owned.steps(number, token, self.options.databases);
+        }
         self.requests += 1;
         self.asked[client] = (self.requests, at);
         let asker = ClientRef {

@@ -121,6 +121,7 @@ impl World {
             }
         }
         self.figures.acknowledged = self.workload.acknowledged;
+        self.figures.transactions = self.workload.transactions;
         self.figures.unclear = self.workload.unclear;
         self.figures.lost = self.network.lost;
         self.figures.duplicated = self.network.duplicated;
