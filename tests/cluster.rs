@@ -42,6 +42,8 @@ mod sealed;
 mod steering;
 #[path = "cluster/topology.rs"]
 mod topology;
+#[path = "cluster/transactions.rs"]
+mod transactions;
 
 /// Three copies, two of which take part in every request.
 const THREE_COPIES: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];

@@ -57,6 +57,7 @@ pub fn resolve(settings: &Settings) -> Result<Option<ClusterConfig>, CliError> {
     cluster.hot_keys.replicas = settings.hot_key_replicas.unwrap_or(cluster.hot_keys.replicas);
     cluster.zone = settings.zone.clone().unwrap_or_default();
     cluster.stale_reads = settings.stale_reads.unwrap_or(false);
+    cluster.split_transactions = settings.split_transactions.unwrap_or(false);
     cluster.tombstone_bytes_max = settings.tombstone_memory.as_ref().map(|size| size.0);
     if let Some(name) = &settings.cluster_name {
         cluster.name = name.clone();
@@ -105,6 +106,7 @@ fn given(settings: &Settings) -> Option<&'static str> {
         hot_key_window "--hot-key-window" hot_key_threshold "--hot-key-threshold"
         hot_key_memory "--hot-key-memory" hot_key_age "--hot-key-age"
         hot_key_lease "--hot-key-lease" hot_key_replicas "--hot-key-replicas"
+        split_transactions "--split-transactions"
         zone "--zone" stale_reads "--stale-reads" tombstone_memory "--tombstone-memory"
     }
 }

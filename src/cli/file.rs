@@ -139,6 +139,7 @@ mod tests {
             hot-key-replicas = 2
             zone = "east"
             stale-reads = true
+            split-transactions = true
             tombstone-memory = "4MiB"
             databases = 4
             log = "warn"

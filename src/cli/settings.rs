@@ -303,6 +303,9 @@ pub struct Settings {
     /// Answer reads from one replica when no quorum can be reached
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = CLUSTER)]
     pub stale_reads: Option<bool>,
+    /// Perform a MULTI on keys of several {tags} tag by tag, instead of refusing it; only each part is atomic
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = CLUSTER)]
+    pub split_transactions: Option<bool>,
     /// Memory for remembering deletions, besides that for items [default: 1/32 of that]
     #[arg(long, value_name = "SIZE", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]

@@ -116,6 +116,8 @@ pub struct ClusterConfig {
     pub replication: Replication,
     /// Whether reads that name no consistency take a stale value when they find no quorum.
     pub stale_reads: bool,
+    /// Whether a transaction on keys of several hash tags is performed tag by tag; otherwise it is refused.
+    pub split_transactions: bool,
     /// Bytes for tombstones, all cores together; `None` for a share of the memory for items.
     pub tombstone_bytes_max: Option<u64>,
     /// Interval between probes of a member.
@@ -199,6 +201,7 @@ impl ClusterConfig {
             weight: 1,
             zone: String::new(),
             stale_reads: false,
+            split_transactions: false,
             tombstone_bytes_max: None,
             listen,
             advertise: listen.into(),
@@ -265,6 +268,11 @@ impl ClusterConfig {
     /// Bytes for the tombstones of one of `core_count` cores, on a node with `memory_bytes` for items.
     pub fn core_tombstone_bytes(&self, memory_bytes: u64, core_count: usize) -> u64 {
         self.tombstone_bytes_max.unwrap_or(memory_bytes / TOMBSTONE_SHARE) / core_count as u64
+    }
+
+    /// Bytes of a transaction on one hash tag: the longest item, and room for others that any link takes with it.
+    pub fn transaction_bytes_max(&self, item_bytes_max: u32) -> usize {
+        (u64::from(item_bytes_max) + (self.link_queue_bytes_max / 4).min(MIB / 4)) as usize
     }
 
     /// Over how many nodes clients may spread the reads of a hot key; `None` where they could see a stale value.

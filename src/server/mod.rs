@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use glommio::{ExecutorJoinHandle, GlommioError, Placement};
 
 use crate::config::Config;
-use ringlane_cluster::coordinator::Coordinator;
+use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_engine::PrefixCounters;
 use ringlane_engine::{AskedKeys, Engine, EngineConfig};
@@ -304,7 +304,11 @@ fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>)>) {
     });
     if let Some(cluster) = &config.cluster {
         engine.asked_keys = AskedKeys::new(cluster.hot_keys.window, &hash_secret);
-        let settings = cluster.coordinator(core, config.core_count(), hash_secret);
+        engine.splits_transactions = cluster.split_transactions;
+        let settings = CoordinatorSettings {
+            transaction_bytes_max: cluster.transaction_bytes_max(config.item_bytes_max),
+            ..cluster.coordinator(core, config.core_count(), hash_secret)
+        };
         let me = NodeKey::of(&cluster.node_id);
         let coordinator = Coordinator::new(me, node.boot, settings);
         let tombstone_bytes =

@@ -193,10 +193,12 @@ impl Worker {
         };
         worked |= answered || served > 0;
         worked |= self.take_messages();
-        let mut more = self.core.advance_transactions(&mut self.mesh);
+        let links = self.cluster.as_mut().map(|cluster| &mut cluster.links);
+        let mut more = self.core.advance_transactions(&mut self.mesh, links);
         self.resume_stalled();
         if let Some(cluster) = &mut self.cluster {
             worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
+            more |= self.core.engine.has_transactions_to_replicate();
         }
         more |= self.core.engine.shard.maintain(now, MAINTENANCE_PER_TURN);
         self.core.tell_changes(&mut self.mesh);

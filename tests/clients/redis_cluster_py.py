@@ -35,7 +35,7 @@ def keys_of_one_slot(client):
 
 
 def transactions(client):
-    """Those on keys of one tag, where these have one copy."""
+    """Those on keys of one tag."""
     pipeline = client.pipeline(transaction=True)
     for user in range(50):
         pipeline.set(f"{{all}}:{user}", user).incr(f"{{all}}:{user}")
@@ -119,8 +119,7 @@ def main():
             keys_of_all_nodes(client)
             keys_of_one_slot(client)
             channels(client)
-            if copies == 1:
-                transactions(client)
+            transactions(client)
             told = one_dies(client, nodes, copies)
             client.close()
         print(f"RedisCluster of redis-py {redis.__version__}, {copies} copies: {told}", flush=True)

@@ -14,6 +14,7 @@ use super::finishing::count_prefix;
 use super::store::{ShardStore, enable_tombstones};
 use super::{BATCH, Engine, Finishing};
 use crate::prefixes::PrefixCounters;
+use crate::transaction::FOR_TRANSACTION;
 use ringlane_cluster::coordinator::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::{Peer, PeerBuffer};
@@ -367,6 +368,9 @@ impl Engine {
             let (response, after) = rest.split_at(bytes);
             rest = after;
             match &mut codec::decode_response(response) {
+                Ok(response) if asker.core == FOR_TRANSACTION => {
+                    self.transactions.replicating.answered(asker, response);
+                }
                 Ok(response) => {
                     if *hides_cas {
                         response.hide_cas();

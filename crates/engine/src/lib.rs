@@ -270,6 +270,8 @@ pub struct Engine {
     pub finishing: Finishing,
     /// Subscribers are told of changed keys, if there are any.
     pub tells_events: bool,
+    /// In a cluster a transaction on keys of several hash tags is performed tag by tag, and not refused.
+    pub splits_transactions: bool,
     /// Items that may still be evicted or moved to make room for long values. Unlimited at first;
     /// the caller sets it for each turn.
     pub room_budget: u32,
@@ -298,6 +300,7 @@ impl Engine {
             asked_keys: AskedKeys::new(HotKeySettings::default().window, &config.hash_secret),
             finishing: Finishing::default(),
             tells_events: false,
+            splits_transactions: false,
             room_budget: u32::MAX,
             denials: Denials::default(),
             checks_rights: false,

@@ -38,6 +38,7 @@ use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Database;
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::transaction::Seen;
 
 mod clustered;
 pub(crate) mod execution;
@@ -49,6 +50,8 @@ mod messages;
 mod performing;
 mod transfer;
 
+pub(crate) use clustered::FOR_TRANSACTION;
+use clustered::{Asking, Replicating};
 use expected::{growth, part_bytes, returns};
 use flush::OnAllKeys;
 use locks::Locks;
@@ -92,6 +95,10 @@ pub struct Transaction {
     expected_bytes: usize,
     /// The room that it was started with.
     granted: usize,
+    /// The most that it can be given.
+    room_max: usize,
+    /// The response that tells why a cluster has not performed it, or may not have; encoded.
+    failure: Vec<u8>,
     /// By how much its requests may lengthen the values that later ones of it read.
     growth: HashMap<KeyHash, usize>,
 }
@@ -101,7 +108,7 @@ pub struct Transaction {
 struct Part {
     core: u32,
     /// What the first requests must find; those are not performed.
-    watched: Vec<Option<(u64, Deadline)>>,
+    watched: Vec<Seen>,
     requests: Messages,
     /// Some of them may go through a large collection.
     may_take_long: bool,
@@ -110,6 +117,8 @@ struct Part {
     answers: Messages,
     /// What a transfer changes here.
     changes: Messages,
+    /// In a cluster.
+    asking: Asking,
     /// Where its next answer begins that was not written yet.
     read: usize,
 }
@@ -136,8 +145,8 @@ enum Verdict {
     Changed,
     /// Nothing was done: its answers may need this many bytes.
     NeedsRoom(usize),
-    /// Nothing was done: not all of it can be performed here, in a cluster.
-    Elsewhere,
+    /// A cluster has not performed it, or may not have: see `failure`.
+    Failed,
 }
 
 /// Why a transaction stays where it is.
@@ -152,6 +161,8 @@ enum Pause {
 /// The transactions that are at a core.
 pub(crate) struct Transactions {
     pub(crate) locks: Locks,
+    /// In a cluster none takes locks.
+    pub(crate) replicating: Replicating,
     /// On their way up. The first one takes locks.
     locking: VecDeque<Box<Transaction>>,
     /// On their way down.
@@ -168,6 +179,7 @@ impl Transactions {
     pub(crate) fn new(secret: &HashSecret) -> Self {
         Self {
             locks: Locks::new(secret),
+            replicating: Replicating::default(),
             locking: VecDeque::new(),
             performing: VecDeque::new(),
             is_closed: false,
@@ -207,13 +219,15 @@ impl Transaction {
             room: 0,
             expected_bytes: 0,
             granted: 0,
+            room_max: 0,
+            failure: Vec::new(),
             growth: HashMap::new(),
         }
     }
 
     /// Adds a condition: what core `core` must find under the key of this request, an inspection.
     /// Conditions come before all requests.
-    fn expect(&mut self, core: u32, request: &Request<'_>, seen: Option<(u64, Deadline)>) {
+    fn expect(&mut self, core: u32, request: &Request<'_>, seen: Seen) {
         let part = self.part(core);
         assert_eq!(part.watched.len(), part.requests.count(), "conditions come first");
         part.watched.push(seen);
@@ -316,7 +330,8 @@ impl Transaction {
 
     /// Bytes that it holds.
     fn bytes(&self) -> usize {
-        self.parts.iter().map(|part| part.requests.bytes() + part.answers.bytes()).sum()
+        let held = |part: &Part| part.requests.bytes() + part.answers.bytes() + part.asking.bytes();
+        self.parts.iter().map(held).sum()
     }
 
     /// Whether it has come home.
@@ -329,6 +344,9 @@ impl Engine {
     /// Takes over a transaction that is not [done](Transaction::is_done).
     pub fn accept(&mut self, transaction: Box<Transaction>) {
         match transaction.phase {
+            Phase::Locking if self.cluster_part.is_some() => {
+                self.transactions.replicating.accept(transaction);
+            }
             Phase::Locking => self.transactions.locking.push_back(transaction),
             Phase::Performing => self.transactions.performing.push_back(transaction),
             phase => unreachable!("{phase:?} begins where the phase before it ends"),
@@ -481,10 +499,6 @@ impl Engine {
         budget: &mut u32,
     ) -> Result<(), Pause> {
         let needs_locks = !transaction.is_short();
-        if !self.may_perform(transaction) {
-            transaction.verdict = Verdict::Elsewhere;
-            return Ok(());
-        }
         let client = transaction.client;
         let part = &mut transaction.parts[transaction.due];
         while let Some((message, next)) = part.requests.at(transaction.position) {

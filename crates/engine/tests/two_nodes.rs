@@ -16,7 +16,7 @@ use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::roster::{Roster, RosterChange, RosterMember};
 use ringlane_cluster::view::View;
 use ringlane_engine::cluster::PeerOutbox;
-use ringlane_engine::{Engine, EngineConfig, Outbox, Session, Stop};
+use ringlane_engine::{Engine, EngineConfig, Outbox, Session, Stop, Transaction};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::{Context, Limits};
 use ringlane_ring::{RingHash, RingParameters};
@@ -25,6 +25,9 @@ use ringlane_testing::node::{Answers, NOW, NodeSettings};
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Request};
+
+#[path = "two_nodes/transactions.rs"]
+mod transactions;
 
 /// What one connection may hold and wait for.
 const PIPELINE_BYTES: usize = 8 << 10;
@@ -40,6 +43,8 @@ const HELD_BYTES_MAX: usize = 2 * PIPELINE_BYTES + 64 * AROUND_BYTES;
 struct Wire {
     body: Vec<u8>,
     is_congested: bool,
+    /// What it has sent to its only core.
+    transactions: Vec<Transaction>,
 }
 
 impl PeerOutbox for Wire {
@@ -53,6 +58,10 @@ impl PeerOutbox for Wire {
 }
 
 impl Outbox for Wire {
+    fn transact(&mut self, _core: u32, transaction: Box<Transaction>) {
+        self.transactions.push(*transaction);
+    }
+
     fn send(&mut self, core: u32, _: u32, _: Consistency, _: &Request<'_>) {
         panic!("there is no core {core}");
     }
@@ -376,51 +385,4 @@ fn with_one_copy_a_request_waits_for_the_write_before_it() {
         assert!(pair.is_done() && pair.out.bytes.ends_with(b"cc\r\nEND\r\n"));
     }
     assert!(forwarded > 0, "some of the keys are the other node's");
-}
-
-#[test]
-fn keys_of_one_tag_change_as_one_where_their_only_copy_is() {
-    for (replicas, expected) in [(1, 2), (2, 1)] {
-        let mut pair = Pair::new(Replication::new(replicas, replicas, 1).expect("valid"));
-        let mut ask = |words: &[&str]| {
-            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            pair.pending = command(&words);
-            for step in 0.. {
-                pair.out.unread = 0;
-                pair.feed();
-                pair.deliver();
-                if pair.is_done() {
-                    break;
-                }
-                assert!(step < 1000, "it is not answered");
-            }
-            String::from_utf8(std::mem::take(&mut pair.out.bytes)).expect("text")
-        };
-        let mut outcomes = std::collections::BTreeSet::new();
-        for tag in 0..32 {
-            let [one, other] = ["one", "other"].map(|name| format!("{{{tag}}}{name}"));
-            ask(&["MULTI"]);
-            ask(&["SET", &one, "5"]);
-            ask(&["INCR", &one]);
-            ask(&["SET", &other, "7"]);
-            let told = ask(&["EXEC"]);
-            let is_performed = told == "*3\r\n+OK\r\n:6\r\n+OK\r\n";
-            assert!(is_performed || told.starts_with("-CROSSSLOT "), "{told}");
-            let found =
-                if is_performed { "*2\r\n$1\r\n6\r\n$1\r\n7\r\n" } else { "*2\r\n$-1\r\n$-1\r\n" };
-            assert_eq!(ask(&["MGET", &one, &other]), found);
-            outcomes.insert(is_performed);
-            // A key that has changed since spoils it, and one that has not does not.
-            for (meanwhile, answer) in [(None, "*1\r\n+OK\r\n"), (Some("8"), "*-1\r\n")] {
-                if is_performed {
-                    assert_eq!(ask(&["WATCH", &one]), "+OK\r\n");
-                    meanwhile.map(|value| ask(&["SET", &one, value]));
-                    ask(&["MULTI"]);
-                    ask(&["SET", &one, "9"]);
-                    assert_eq!(ask(&["EXEC"]), answer);
-                }
-            }
-        }
-        assert_eq!(outcomes.len(), expected, "{replicas} copies: {outcomes:?}");
-    }
 }

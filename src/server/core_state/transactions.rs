@@ -5,6 +5,7 @@
 use super::{CoreState, LONG_LINE_BYTES};
 use crate::server::connection_memory::UNCOUNTED_BYTES;
 use crate::server::core_message::{CoreMessage, ReplyTo};
+use crate::server::links::LinkTable;
 use crate::server::mesh::Mesh;
 use ringlane_engine::Transaction;
 use ringlane_protocol::{AdminAnswer, encode_admin};
@@ -58,17 +59,25 @@ impl CoreState {
     }
 
     /// Works on the transactions that are here. True if there is more to do.
-    pub(in crate::server) fn advance_transactions(&mut self, mesh: &mut Mesh) -> bool {
+    pub(in crate::server) fn advance_transactions(
+        &mut self,
+        mesh: &mut Mesh,
+        links: Option<&mut LinkTable>,
+    ) -> bool {
         let here = self.engine.config().core;
         let mut home = Vec::new();
         let mut budget = REQUESTS_PER_TURN;
-        let more = self.engine.advance_transactions(self.now, &mut budget, |core, transaction| {
+        let mut pass_on = |core, transaction| {
             if core == here {
                 home.push(transaction);
             } else {
                 mesh.send(core, CoreMessage::Transaction(transaction));
             }
-        });
+        };
+        let more = self.engine.advance_transactions(self.now, &mut budget, &mut pass_on);
+        if let Some(links) = links {
+            self.engine.replicate_transactions(self.now, &mut budget, links, pass_on);
+        }
         home.into_iter().for_each(|transaction| self.take_transaction(transaction));
         more
     }

@@ -1,21 +1,436 @@
-//! Transactions of a cluster: short ones on keys of which one core has the only copy.
+//! Transactions of a cluster: the core that owns the keys hands them to its coordinator, as one request.
 //!
-//! Whoever else wants such a key asks that core, and a short transaction is one slice of its work, so nobody finds
-//! it half done. That the core has the only copy is looked up in the same slice: keys may have moved since the
-//! client began. Refused: locks on other nodes, which may die with them, and keys with several copies, whose
-//! records are agreed upon one by one.
+//! That takes keys of one hash tag, which have the same replicas. If the node is told to, a transaction on several is
+//! split: the commands of each tag take place as one, and beside those of the others. RENAME and its like read their
+//! values first, and then store under the condition that these have not changed.
+//!
+//! Refused: locks on other nodes, which may die with them.
 
-use super::{Transaction, decoded};
-use crate::Engine;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use super::messages::{Messages, encoded};
+use super::{OWN, Part, Phase, Transaction, Verdict};
+use crate::cluster::{Demand, PeerOutbox};
+use crate::{Engine, quantum};
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::codec;
+use ringlane_types::data::Data;
+use ringlane_types::key::hash_tag;
+use ringlane_types::request::{Allowance, Consistency, Operation, Request, Response};
+use ringlane_types::time::Instant;
+use ringlane_types::transaction::{
+    Role, STEPS_MAX, TransactionOutcome, TransactionStep, answers_in, seen_in,
+};
+
+/// In place of a core, in the [`ClientRef`] under which a coordinator answers a transaction.
+pub(crate) const FOR_TRANSACTION: u32 = u32::MAX;
+/// Requests of a transaction that is split; sorting them by their tags is one piece of work.
+const SPLIT_REQUESTS_MAX: usize = 4096;
+/// Its bytes, in those of a transaction on one tag.
+const SPLIT_TIMES: usize = 4;
+/// Tags of one transaction that are with the coordinator at a time.
+const UNDER_WAY_MAX: usize = 64;
+/// How often a transfer reads its values before it gives up on keys that keep changing.
+const READINGS_MAX: u32 = 16;
+/// A tag that is handed over counts as this many requests.
+const REQUESTS_PER_TAG: u32 = 8;
+
+/// Redis' words, which clients look for, and what helps.
+const SEVERAL_SLOTS: &[u8] =
+    b"-CROSSSLOT Keys in request don't hash to the same slot: give them one \
+                               {tag}, or see --split-transactions\r\n";
+const CONTENDED: &[u8] =
+    b"-TRYAGAIN the keys have changed whenever they were read: nothing was performed\r\n";
+const TOO_LONG: &[u8] = b"-ERR in a cluster a transaction has at most 512 keys and commands of \
+                                     one {tag}, and about --max-item-size: nothing was performed\r\n";
+
+/// The transactions that this core's coordinator works for.
+#[derive(Default)]
+pub(crate) struct Replicating {
+    by_number: BTreeMap<u32, Box<Transaction>>,
+    /// Those that can go on.
+    ready: VecDeque<u32>,
+    last_number: u32,
+}
+
+/// What a part has asked its coordinator, and been told.
+#[derive(Debug, Default)]
+pub(super) struct Asking {
+    tags: Vec<Tag>,
+    /// For each request but the conditions, the tag that answers it.
+    order: Vec<usize>,
+    /// The tags before this one have been looked at on this trip.
+    next: usize,
+    under_way: usize,
+    /// How often a transfer has read its values.
+    readings: u32,
+    /// It stores what comes of them.
+    is_storing: bool,
+}
+
+/// The requests on keys of one hash tag.
+#[derive(Debug, Default)]
+struct Tag {
+    steps: Vec<u8>,
+    /// How many of them are answered, and how many are not.
+    commands: usize,
+    conditions: usize,
+    state: TagState,
+}
+
+#[derive(Debug, Default)]
+enum TagState {
+    #[default]
+    Unasked,
+    /// Not performed: its answers need this many bytes.
+    NeedsRoom(usize),
+    /// Not performed: a condition does not hold.
+    Changed,
+    /// Its answers.
+    Performed(Vec<u8>),
+    /// The response that tells why there are none, encoded.
+    Failed(Vec<u8>),
+}
+
+impl Asking {
+    fn of<'r>(steps: impl Iterator<Item = TransactionStep<'r>>) -> Self {
+        let (mut asking, mut numbers) = (Self::default(), HashMap::new());
+        for step in steps {
+            let number = *numbers.entry(hash_tag(step.request.key)).or_insert(asking.tags.len());
+            if number == asking.tags.len() {
+                asking.tags.push(Tag::default());
+            }
+            step.write(&mut asking.tags[number].steps);
+            if let Role::Condition(_) = step.role {
+                asking.tags[number].conditions += 1;
+            } else {
+                asking.tags[number].commands += 1;
+                asking.order.push(number);
+            }
+        }
+        asking
+    }
+
+    /// Bytes that it holds.
+    pub(super) fn bytes(&self) -> usize {
+        let answers = |tag: &Tag| match &tag.state {
+            TagState::Performed(answers) => answers.len(),
+            _ => 0,
+        };
+        self.tags.iter().map(|tag| tag.steps.len() + answers(tag)).sum()
+    }
+}
+
+impl TagState {
+    /// What a coordinator says of `commands` commands. Another node may say anything.
+    fn of(response: &Response<'_>, commands: usize) -> Self {
+        let is_whole = |answers| {
+            let is_answer = |answer: &Result<Response<'_>, _>| answer.is_ok();
+            answers_in(answers).take_while(is_answer).count() == commands
+        };
+        match TransactionOutcome::of(response) {
+            Some(TransactionOutcome::Performed(answers)) if is_whole(answers) => {
+                Self::Performed(answers.to_vec())
+            }
+            Some(TransactionOutcome::Performed(_)) => Self::failed(&Response::Uncertain),
+            Some(TransactionOutcome::Changed) => Self::Changed,
+            Some(TransactionOutcome::NeedsRoom(bytes)) => Self::NeedsRoom(bytes as usize),
+            None if response.is_performed() => Self::failed(response),
+            None => Self::failed(&Response::Uncertain),
+        }
+    }
+
+    fn failed(response: &Response<'_>) -> Self {
+        Self::Failed(encoded(response))
+    }
+}
+
+impl Part {
+    fn steps(&self) -> impl Iterator<Item = TransactionStep<'_>> {
+        self.requests.iter().enumerate().map(|(number, message)| TransactionStep {
+            role: self.watched.get(number).map_or(Role::Command, |seen| Role::Condition(*seen)),
+            request: codec::decode_request(message).expect(OWN),
+        })
+    }
+}
+
+impl Replicating {
+    /// Takes over a transaction whose due part is of this core.
+    pub(super) fn accept(&mut self, mut transaction: Box<Transaction>) {
+        let part = &mut transaction.parts[transaction.due];
+        if part.asking.tags.is_empty() {
+            part.asking = Asking::of(part.steps());
+        }
+        part.asking.next = 0;
+        while self.by_number.contains_key(&self.last_number) {
+            self.last_number = self.last_number.wrapping_add(1);
+        }
+        self.by_number.insert(self.last_number, transaction);
+        self.ready.push_back(self.last_number);
+    }
+
+    /// The coordinator has answered what it was asked under `asker`.
+    pub(crate) fn answered(&mut self, asker: ClientRef, response: &Response<'_>) {
+        let transaction = self.by_number.get_mut(&asker.connection).expect("it waits for this");
+        let asking = &mut transaction.parts[transaction.due].asking;
+        let tag = &mut asking.tags[asker.sequence as usize];
+        tag.state = TagState::of(response, tag.commands);
+        asking.under_way -= 1;
+        if asking.under_way == 0 {
+            self.ready.push_back(asker.connection);
+        }
+    }
+}
 
 impl Engine {
-    /// Whether a transaction that begins here can be performed here, as all can without a cluster.
-    pub(super) fn may_perform(&self, transaction: &Transaction) -> bool {
-        let has_only_copy = |message| {
-            let request = decoded(message, &self.transactions.databases);
-            self.point(request.key).is_some_and(|point| self.is_sole_replica(&point))
+    /// Ends a transaction that a cluster cannot perform. `may_split`: its commands are independent.
+    pub(super) fn is_refused_by_cluster(
+        &self,
+        transaction: &mut Transaction,
+        may_split: bool,
+    ) -> bool {
+        let Some(error) = self.refusal_of_cluster(transaction, may_split) else { return false };
+        transaction.fail(error);
+        transaction.enter(Phase::Done);
+        true
+    }
+
+    fn refusal_of_cluster(
+        &self,
+        transaction: &Transaction,
+        may_split: bool,
+    ) -> Option<&'static [u8]> {
+        let bytes_max = self.coordinator()?.transaction_bytes_max();
+        let parts = &transaction.parts;
+        let may_split = may_split && self.splits_transactions;
+        let may_split = may_split && parts.iter().all(|part| part.watched.is_empty());
+        if parts.len() > 1 && !may_split {
+            return Some(SEVERAL_SLOTS);
+        }
+        let count: usize = parts.iter().map(|part| part.requests.count()).sum();
+        let bytes: usize = parts.iter().map(|part| part.requests.bytes()).sum();
+        if count > SPLIT_REQUESTS_MAX || bytes > SPLIT_TIMES * bytes_max {
+            return Some(TOO_LONG);
+        }
+        let messages = parts.iter().flat_map(|part| part.requests.iter());
+        let mut tags = messages.map(|message| hash_tag(codec::decode_key(message).expect(OWN).0));
+        let first = tags.next();
+        (!may_split && tags.any(|tag| Some(tag) != first)).then_some(SEVERAL_SLOTS)
+    }
+
+    /// Whether [`Engine::replicate_transactions`] has something to do.
+    #[inline]
+    pub fn has_transactions_to_replicate(&self) -> bool {
+        !self.transactions.replicating.ready.is_empty()
+    }
+
+    /// Works on the transactions of a cluster, as [`Engine::advance_transactions`] does on those of a node.
+    pub fn replicate_transactions(
+        &mut self,
+        now: Instant,
+        budget: &mut u32,
+        links: &mut (impl PeerOutbox + ?Sized),
+        mut pass_on: impl FnMut(u32, Box<Transaction>),
+    ) {
+        while *budget > 0
+            && let Some(number) = self.transactions.replicating.ready.pop_front()
+        {
+            let taken = self.transactions.replicating.by_number.remove(&number);
+            let mut transaction = taken.expect("what is ready is there");
+            let spent = self.ask_coordinator(number, &mut transaction, now, links);
+            *budget = budget.saturating_sub(spent);
+            if transaction.parts[transaction.due].asking.under_way > 0 {
+                self.transactions.replicating.by_number.insert(number, transaction);
+                continue;
+            }
+            *budget = budget.saturating_sub(quantum::of_input(transaction.bytes()));
+            match self.end_part(&mut transaction) {
+                Some(core) => pass_on(core, transaction),
+                None => self.transactions.replicating.accept(transaction),
+            }
+        }
+    }
+
+    /// Hands over the next tags that are still to be performed. Returns for how many requests that counts.
+    fn ask_coordinator(
+        &mut self,
+        number: u32,
+        transaction: &mut Transaction,
+        now: Instant,
+        links: &mut (impl PeerOutbox + ?Sized),
+    ) -> u32 {
+        let requests: usize = transaction.parts.iter().map(|part| part.requests.count()).sum();
+        let is_split = transaction.is_split();
+        let (granted, asking) =
+            (transaction.granted, &mut transaction.parts[transaction.due].asking);
+        let bytes_max = self.coordinator().expect("there is a ring").transaction_bytes_max();
+        let mut spent = 0;
+        while asking.under_way < UNDER_WAY_MAX
+            && let Some(tag) = asking.tags.get_mut(asking.next)
+        {
+            let sequence = asking.next as u32;
+            asking.next += 1;
+            let allowance = Allowance::of(match tag.state {
+                TagState::Unasked if is_split => granted / requests * tag.commands,
+                TagState::Unasked => granted,
+                TagState::NeedsRoom(bytes) => bytes,
+                _ => continue,
+            });
+            if tag.commands + tag.conditions > STEPS_MAX || tag.steps.len() > bytes_max {
+                tag.state = TagState::failed(&Response::Data(Data(TOO_LONG)));
+                continue;
+            }
+            let first = TransactionStep::read_all(&tag.steps).flatten().next().expect(OWN).request;
+            let (function, arguments) = (Function::Transaction, Arguments(&tag.steps));
+            let operation = Operation::Call(Call { function, arguments, allowance });
+            let hash = self.shard.hash_key(first.full_key());
+            let request = &Request { key: first.key, hash, operation };
+            let point = self.point(first.key).expect("there is a ring");
+            let asker =
+                ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence };
+            let demand = Demand { request, consistency: Consistency::Configured, point };
+            self.ask_replicas(asker, demand, now, links);
+            asking.under_way += 1;
+            spent += REQUESTS_PER_TAG + tag.commands as u32 + quantum::of_input(tag.steps.len());
+        }
+        spent
+    }
+
+    /// All tags of the due part have been answered. Returns the core that the transaction goes to; `None` if it
+    /// has more to ask here.
+    fn end_part(&mut self, transaction: &mut Transaction) -> Option<u32> {
+        transaction.judge_part();
+        if transaction.verdict == Verdict::Performed {
+            self.take_answers_of_part(transaction);
+        }
+        if transaction.transfer.is_some() && transaction.continue_transfer() {
+            return None;
+        }
+        if transaction.due + 1 < transaction.parts.len() {
+            transaction.due += 1;
+            return Some(transaction.parts[transaction.due].core);
+        }
+        if let Verdict::NeedsRoom(_) = transaction.verdict {
+            transaction.verdict = Verdict::NeedsRoom(transaction.expected_bytes);
+        }
+        transaction.enter(Phase::Done);
+        Some(transaction.client.core)
+    }
+
+    /// Puts the answers of all tags into the order of the requests.
+    fn take_answers_of_part(&mut self, transaction: &mut Transaction) {
+        let part = &mut transaction.parts[transaction.due];
+        let mut lists: Vec<Box<dyn Iterator<Item = Response<'_>>>> = Vec::new();
+        for tag in &part.asking.tags {
+            lists.push(match &tag.state {
+                TagState::Performed(answers) => Box::new(answers_in(answers).flatten()),
+                TagState::Failed(failure) => {
+                    Box::new(std::iter::repeat(codec::decode_response(failure).expect(OWN)))
+                }
+                state => unreachable!("{state:?} has no answers"),
+            });
+        }
+        let mut answers = Messages::default();
+        let requests = part.requests.iter().skip(part.watched.len());
+        for (message, &tag) in requests.zip(&part.asking.order) {
+            let mut response = lists[tag].next().expect("they were counted");
+            if !transaction.is_inspection {
+                self.finishing.finish(&codec::decode_request(message).expect(OWN), &mut response);
+            }
+            answers.push_answer(&response);
+        }
+        drop(lists);
+        let is_own = transaction.client.core == self.config.core;
+        let traffic = &mut self.traffic;
+        *if is_own { &mut traffic.taken } else { &mut traffic.served } += answers.count() as u64;
+        part.answers = answers;
+    }
+}
+
+impl Transaction {
+    fn fail(&mut self, error: &[u8]) {
+        (self.verdict, self.failure) = (Verdict::Failed, encoded(&Response::Data(Data(error))));
+    }
+
+    fn is_split(&self) -> bool {
+        self.parts.len() > 1 || self.parts[0].asking.tags.len() > 1
+    }
+
+    /// Makes the verdict of what has come of the tags of the due part. If the transaction is split, others may have
+    /// been performed: a failure is then only that of its commands.
+    fn judge_part(&mut self) {
+        let is_split = self.is_split();
+        for tag in &mut self.parts[self.due].asking.tags {
+            match &tag.state {
+                TagState::Performed(answers) => self.expected_bytes += answers.len(),
+                TagState::NeedsRoom(bytes)
+                    if !is_split || self.expected_bytes + bytes <= self.room_max / 2 =>
+                {
+                    self.expected_bytes += bytes;
+                    self.verdict = Verdict::NeedsRoom(self.expected_bytes);
+                }
+                TagState::NeedsRoom(_) => {
+                    let too_long = Response::OverAllowance { value_bytes: 0, request: &[] };
+                    tag.state = TagState::failed(&too_long);
+                }
+                TagState::Failed(_) if is_split => {}
+                TagState::Failed(failure) => {
+                    (self.verdict, self.failure) = (Verdict::Failed, failure.clone());
+                }
+                TagState::Changed if is_split => tag.state = TagState::failed(&Response::Uncertain),
+                TagState::Changed => self.verdict = Verdict::Changed,
+                TagState::Unasked => unreachable!("all were asked"),
+            }
+        }
+        if is_split {
+            // What has been performed must be answered.
+            self.expected_bytes = self.expected_bytes.min(self.room_max);
+        }
+    }
+
+    /// Prepares what a transfer has to ask next: to store, or to read its values again. False if it is done.
+    fn continue_transfer(&mut self) -> bool {
+        let Asking { readings, is_storing, .. } = self.parts[0].asking;
+        let asking = match self.verdict {
+            Verdict::Performed if !is_storing => self.plan_changes(),
+            Verdict::Changed if readings + 1 < READINGS_MAX => {
+                self.start(self.granted);
+                self.forget_values();
+                Some(Asking { readings: readings + 1, ..Asking::of(self.parts[0].steps()) })
+            }
+            Verdict::Changed => {
+                self.fail(CONTENDED);
+                None
+            }
+            _ => None,
         };
-        let mut messages = transaction.parts[transaction.due].requests.iter();
-        self.cluster_part.is_none() || transaction.is_short() && messages.all(has_only_copy)
+        let Some(asking) = asking else { return false };
+        self.parts[0].asking = Asking { readings: asking.readings.max(readings), ..asking };
+        true
+    }
+
+    /// The changes that follow from the values of a transfer, under the condition that these are still there.
+    fn plan_changes(&mut self) -> Option<Asking> {
+        let answers = self.parts[0].answers.iter();
+        let seen: Vec<_> =
+            answers.map(|answer| seen_in(&codec::decode_response(answer).expect(OWN))).collect();
+        // The values have come, whatever was expected.
+        self.expected_bytes = 0;
+        self.combine(&mut { u32::MAX }).expect("there is no end to the budget");
+        self.resolve_transfer();
+        let part = &self.parts[0];
+        if part.changes.count() == 0 || self.has_response() {
+            return None;
+        }
+        let reads = part.steps().zip(seen);
+        let conditions = reads
+            .filter(|(step, _)| matches!(step.request.operation, Operation::Get(_)))
+            .map(|(step, seen)| TransactionStep { role: Role::Condition(seen), ..step });
+        let changes = part.changes.iter().map(|message| TransactionStep {
+            role: Role::Required,
+            request: codec::decode_request(message).expect(OWN),
+        });
+        Some(Asking { is_storing: true, ..Asking::of(conditions.chain(changes)) })
     }
 }

@@ -55,8 +55,6 @@ pub(crate) struct Execution {
     stage: Stage,
     /// Bytes set aside for its answers.
     reserved: usize,
-    /// Most bytes that they may have.
-    answer_bytes_max: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,7 +172,7 @@ impl Execution {
     fn come_home(&mut self, transaction: Box<Transaction>) {
         assert!(transaction.is_done(), "it goes home last");
         self.stage = match transaction.verdict {
-            Verdict::NeedsRoom(bytes) if bytes <= self.answer_bytes_max => {
+            Verdict::NeedsRoom(bytes) if bytes <= transaction.room_max => {
                 // Whoever waits keeps nothing that others wait for.
                 self.reserved = 0;
                 Stage::AwaitingRoom(transaction, bytes)
@@ -244,9 +242,6 @@ impl Engine {
                 out.bytes(text);
             }
         };
-        if self.cluster_part.is_some() && transfer.is_some() {
-            return refuse(b"-ERR this needs a standalone node: nothing was performed\r\n");
-        }
         let planned_bytes = PLANNED_TIMES * commands.len();
         if planned_bytes > ROOM_BYTES && !outbox.admits(planned_bytes) {
             return refuse(b"-OOM connection memory is used up: nothing was performed\r\n");
@@ -259,7 +254,7 @@ impl Engine {
         }
         let is_inspection = matches!(purpose, Purpose::Watch | Purpose::Transfer);
         let mut transaction = Transaction::new(outbox.asker(0), is_inspection);
-        transaction.transfer = transfer;
+        (transaction.transfer, transaction.room_max) = (transfer, answer_bytes_max);
         session.upcoming = Upcoming::Transaction(Box::new(Execution {
             purpose,
             form,
@@ -273,7 +268,6 @@ impl Engine {
             position: 0,
             stage: Stage::Planning(Box::new(transaction)),
             reserved: 0,
-            answer_bytes_max,
         }));
     }
 
@@ -379,7 +373,11 @@ impl Engine {
         let Some(core) = transaction.first_core() else {
             return execution.come_home(transaction);
         };
-        if core == here && transaction.is_short() && self.transactions.are_none() {
+        if self.is_refused_by_cluster(&mut transaction, execution.purpose == Purpose::Execute) {
+            return execution.come_home(transaction);
+        }
+        let is_free = self.cluster_part.is_none() && self.transactions.are_none();
+        if core == here && transaction.is_short() && is_free {
             let home = self.advance(&mut transaction, now, &mut { u32::MAX });
             assert_eq!(home, Ok(here), "nothing is in its way");
             return execution.come_home(transaction);

@@ -11,6 +11,13 @@ pub(super) struct Messages {
     count: usize,
 }
 
+/// A response as the codec writes it.
+pub(super) fn encoded(response: &Response<'_>) -> Vec<u8> {
+    let mut bytes = vec![0; codec::encoded_response_bytes(response)];
+    codec::encode_response(response, &mut bytes);
+    bytes
+}
+
 impl Messages {
     /// Appends a message of `bytes` bytes, which `write` fills in.
     pub(super) fn push(&mut self, bytes: usize, write: impl FnOnce(&mut [u8])) {

@@ -7,7 +7,7 @@
 
 use std::mem;
 
-use super::messages::Messages;
+use super::messages::{Messages, encoded};
 use super::{OWN, Part, Pause, SHORT_ANSWER_BYTES, Transaction, decoded};
 use crate::{Engine, quantum};
 use ringlane_functions::{
@@ -104,9 +104,7 @@ impl Transfer {
     }
 
     fn respond(&mut self, response: &Response<'_>) {
-        let mut encoded = vec![0; codec::encoded_response_bytes(response)];
-        codec::encode_response(response, &mut encoded);
-        self.response = Some(encoded);
+        self.response = Some(encoded(response));
     }
 
     /// Whether it compares the values, which can take as long as thousands of requests.
@@ -146,6 +144,17 @@ impl Transaction {
         let is_added = target.is_some();
         self.transfer = Some(transfer);
         is_added
+    }
+
+    /// Whether a transfer is answered by something else than its outcome.
+    pub(super) fn has_response(&self) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| transfer.response.is_some())
+    }
+
+    /// Forgets what has come of the values, which are read again.
+    pub(super) fn forget_values(&mut self) {
+        self.transfer.as_mut().expect("only these read values").combined = (None, 0);
+        self.parts.iter_mut().for_each(|part| part.changes = Messages::default());
     }
 
     /// Combines the values of BITOP, once all are known: one after the other, as there may be many long ones.
@@ -225,8 +234,10 @@ impl Transaction {
         let target = transfer.target.as_ref().expect(TARGET);
         let has_value = matches!(self.next_answer(source), Response::Hit(_) | Response::WrongType);
         // Either of both answers has brought something.
-        let Response::Data(copy) = self.next_answer(source) else { unreachable!("a function") };
-        let copy = copy.0.to_vec();
+        let copy = match self.next_answer(source) {
+            Response::Data(copy) => copy.0.to_vec(),
+            other => return transfer.respond(&other),
+        };
         let is_taken = matches!(self.next_answer(target.core), Response::Hit(_));
         transfer.outcome = match (has_value, is_taken) {
             (false, _) => TransferOutcome::NoSource,

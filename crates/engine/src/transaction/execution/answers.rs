@@ -1,6 +1,6 @@
 //! The answers of a transaction that has come home.
 
-use super::super::{Transaction, Verdict};
+use super::super::{OWN, Transaction, Verdict};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_answer;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop};
@@ -8,12 +8,13 @@ use ringlane_functions::COMMON_TOO_LONG;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{RespForm, Watched, encode_list_of, encode_no_list, encode_transfer};
 use ringlane_protocol::{Answer, Context, Reply, ReplyForm, Step, encode};
+use ringlane_types::codec;
 use ringlane_types::request::Response;
-use ringlane_types::time::Instant;
+use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::transaction::{Seen, seen_in};
 
-/// Redis refuses keys of several slots with this code.
-const ELSEWHERE: &str = "CROSSSLOT in a cluster a short transaction on keys of one {tag} is performed by the \
-                         node that has their only copy: nothing was performed";
+/// What no key ever has: the item would have expired.
+const NEVER_SEEN: Seen = Some((0, Deadline::from_millis(1)));
 
 impl Engine {
     /// Writes the only answer of a transaction, or begins the list of its answers. True if that was all.
@@ -35,7 +36,11 @@ impl Engine {
             Verdict::NeedsRoom(_) => {
                 Some("OOM the answers would be too long: nothing was performed")
             }
-            Verdict::Elsewhere => Some(ELSEWHERE),
+            Verdict::Failed => {
+                let failure = codec::decode_response(&transaction.failure).expect(OWN);
+                self.answer_failure(*form, &failure, now, out);
+                return true;
+            }
         };
         if let Some(text) = refusal {
             [b"-", text.as_bytes(), b"\r\n"].into_iter().for_each(|part| out.bytes(part));
@@ -73,6 +78,16 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'b>> {
         if self.answer_at_once(execution, context.now, out) {
+            if execution.purpose == Purpose::Watch {
+                // It has failed, and its client may have sent EXEC already.
+                let key = take_word(&execution.commands, &mut 0).expect("at least one");
+                let hash = inspection(key, execution.database, context).hash;
+                resp(&mut session.decoder).watch(Watched {
+                    key: key.into(),
+                    hash,
+                    seen: NEVER_SEEN,
+                });
+            }
             return None;
         }
         let Execution { purpose, form, commands, database, position, stage, .. } = execution;
@@ -88,10 +103,7 @@ impl Engine {
                     return None;
                 };
                 let request = inspection(key, *database, context);
-                let seen = match transaction.next_answer(self.owner(&request)) {
-                    Response::Hit(hit) => Some((hit.cas, hit.deadline)),
-                    _ => None,
-                };
+                let seen = seen_in(&transaction.next_answer(self.owner(&request)));
                 resp(&mut session.decoder).watch(Watched {
                     key: key.into(),
                     hash: request.hash,

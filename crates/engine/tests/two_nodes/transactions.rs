@@ -1,0 +1,144 @@
+//! Transactions of a cluster answer as those of a standalone node do, wherever their keys are.
+
+use super::*;
+
+/// One copy, which is on either node; two that both take every write; two of which one is enough.
+const REPLICATIONS: [(u8, u8, u8); 3] = [(1, 1, 1), (2, 2, 1), (2, 1, 1)];
+
+impl Pair {
+    /// The answers to commands whose words have spaces between them.
+    fn ask(&mut self, commands: &[String]) -> String {
+        self.pending = encoded(commands);
+        for _ in 0..100_000 {
+            self.out.unread = 0;
+            self.feed();
+            let Node { engine, wire } = &mut self.nodes[0];
+            wire.transactions.drain(..).for_each(|it| engine.accept(Box::new(it)));
+            engine.replicate_transactions(NOW, &mut 1000, wire, |_, transaction| {
+                self.session.end_transaction(transaction);
+            });
+            self.post(0);
+            self.deliver();
+            if self.is_done() && !self.session.has_transaction() {
+                return String::from_utf8_lossy(&std::mem::take(&mut self.out.bytes)).into();
+            }
+        }
+        panic!("it is not answered");
+    }
+
+    fn say(&mut self, commands: &str) -> String {
+        self.ask(&commands.split("; ").map(String::from).collect::<Vec<_>>())
+    }
+}
+
+fn encoded(commands: &[String]) -> Vec<u8> {
+    let one = |line: &String| command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    commands.iter().flat_map(one).collect()
+}
+
+fn pair((replicas, writes, reads): (u8, u8, u8)) -> Pair {
+    Pair::new(Replication::new(replicas, writes, reads).expect("valid"))
+}
+
+/// A command on keys that begin with `prefix`, by what was drawn for it.
+fn step(prefix: &str, (kind, key, bytes): (u8, u8, usize)) -> String {
+    let (key, other) = (format!("{prefix}{key}"), format!("{prefix}{}", bytes % 4));
+    match kind {
+        0 => format!("SET {key} {}", "v".repeat(bytes)),
+        1 => format!("SET {key} {bytes} NX"),
+        2 => format!("GET {key}"),
+        3 => format!("INCR {key}"),
+        4 => format!("DEL {key} {other}"),
+        5 => format!("APPEND {key} {bytes}"),
+        6 => format!("GETDEL {key}"),
+        7 => format!("MGET {key} {other} {key}"),
+        8 => format!("EXPIRE {key} 100"),
+        9 => format!("TTL {key}"),
+        10 => format!("SETRANGE {key} {bytes} x"),
+        11 => format!("SET {key} new GET"),
+        12 => format!("RENAME {key} {other}"),
+        13 => format!("COPY {key} {other}"),
+        14 => format!("BITOP XOR {key} {other} {key}"),
+        15 => format!("MSETNX {key} 1 {other} 2"),
+        16 => format!("MOVE {key} 1"),
+        _ => format!("WATCH {key}"),
+    }
+}
+
+/// The kinds of steps that may stand between MULTI and EXEC.
+const COLLECTABLE: u8 = 12;
+
+fn transaction(steps: impl Iterator<Item = String>) -> Vec<String> {
+    [vec!["MULTI".into()], steps.collect(), vec!["EXEC".into()]].concat()
+}
+
+fn assert_as_alone(pair: &mut Pair, commands: &[String]) {
+    let (told, expected) = (pair.ask(commands), alone(&encoded(commands)));
+    assert_eq!(told, String::from_utf8_lossy(&expected));
+}
+
+fn drawn(kinds: u8) -> impl Strategy<Value = Vec<(u8, u8, usize)>> {
+    let bytes = prop_oneof![4 => 1..9usize, 1 => 9..VALUE_BYTES_MAX];
+    prop::collection::vec((0..kinds, 0..4u8, bytes), 0..8)
+}
+
+proptest! {
+    #[test]
+    fn commands_on_one_tag_answer_as_on_a_standalone_node(
+        replication in prop::sample::select(&REPLICATIONS[..]),
+        tag in 0..16,
+        rounds in prop::collection::vec((drawn(18), drawn(COLLECTABLE)), 1..5),
+    ) {
+        let step = |drawn: &_| step(&format!("{{{tag}}}"), *drawn);
+        let round = |(before, within): &(Vec<_>, Vec<_>)| {
+            [before.iter().map(step).collect(), transaction(within.iter().map(step))].concat()
+        };
+        let commands: Vec<String> = rounds.iter().flat_map(round).collect();
+        assert_as_alone(&mut pair(replication), &commands);
+    }
+
+    #[test]
+    fn so_do_commands_on_any_keys_if_transactions_are_split(
+        replication in prop::sample::select(&REPLICATIONS[..]),
+        rounds in prop::collection::vec(drawn(COLLECTABLE), 1..6),
+    ) {
+        let round = |within: &Vec<_>| transaction(within.iter().map(|drawn| step("key", *drawn)));
+        let mut pair = pair(replication);
+        pair.nodes[0].engine.splits_transactions = true;
+        assert_as_alone(&mut pair, &rounds.iter().flat_map(round).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn keys_of_several_tags_are_refused_where_they_would_have_to_change_as_one() {
+    for splits in [false, true] {
+        let mut pair = pair((2, 2, 1));
+        pair.nodes[0].engine.splits_transactions = splits;
+        for commands in ["WATCH a; MULTI; SET b 1; EXEC", "MSETNX a 1 b 1", "RENAME a b"] {
+            assert!(pair.say(commands).contains("-CROSSSLOT "), "{commands}");
+        }
+        assert!(pair.say("WATCH a b").starts_with("-CROSSSLOT "));
+        assert!(pair.say("MULTI; SET a 1; EXEC").ends_with("*-1\r\n"), "nothing was watched");
+        assert_eq!(pair.say("EXISTS a b"), ":0\r\n");
+        assert_eq!(pair.say("MULTI; SET a 1; SET b 1; EXEC").contains("-CROSSSLOT "), !splits);
+    }
+}
+
+#[test]
+fn what_no_message_takes_is_refused_and_leaves_nothing() {
+    for (replication, tag) in
+        REPLICATIONS.into_iter().flat_map(|it| (0..4).map(move |tag| (it, tag)))
+    {
+        let mut pair = pair(replication);
+        assert_eq!(pair.say(&format!("SET {{{tag}}}0 old")), "+OK\r\n");
+        let many = (0..513).map(|key| format!("SET {{{tag}}}{key} 1"));
+        let long = (0..30).map(|key| format!("SETRANGE {{{tag}}}{key} 50000 x"));
+        for commands in [transaction(many), transaction(long)] {
+            assert!(pair.ask(&commands).ends_with("nothing was performed\r\n"));
+            assert_eq!(
+                pair.say(&format!("MGET {{{tag}}}0 {{{tag}}}1")),
+                "*2\r\n$3\r\nold\r\n$-1\r\n"
+            );
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Transactions on keys with several copies, through any node and while nodes die and come.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::THREE_COPIES;
+use crate::live::Client;
+use crate::live::resp::command;
+use crate::nodes::{Cluster, wait_for};
+
+const BANKS: usize = 8;
+
+/// Sends commands with spaces between their words, and returns the lines of the last one's answer, without lengths.
+fn say(client: &mut Client, commands: &[&str]) -> Vec<String> {
+    let encoded = |line: &&str| command(&line.split(' ').collect::<Vec<_>>());
+    client.send(&commands.iter().flat_map(encoded).collect::<Vec<_>>());
+    commands.iter().map(|_| answer(client)).last().expect("there is a command")
+}
+
+fn answer(client: &mut Client) -> Vec<String> {
+    let line = client.line();
+    match (line.as_bytes()[0], line[1..].parse::<usize>()) {
+        (b'*', Ok(count)) => (0..count).flat_map(|_| answer(client)).collect(),
+        (b'$', Ok(_)) => vec![client.line()],
+        _ => vec![line],
+    }
+}
+
+/// Moves a coin between the two accounts of a bank. Returns what they hold then, if that is told.
+fn transfer(client: &mut Client, bank: usize) -> Option<(i64, i64)> {
+    let (take, give) = (format!("DECR {{{bank}}}from"), format!("INCR {{{bank}}}to"));
+    let told = say(client, &["MULTI", &take, &give, "EXEC"]);
+    let number = |at: usize| told.get(at)?.strip_prefix(':')?.parse().ok();
+    number(0).zip(number(1))
+}
+
+#[test]
+fn clients_of_all_nodes_see_each_transaction_whole_and_lose_none() {
+    let flags = [&THREE_COPIES[..], &["--cpus", "0,0"]].concat();
+    let Some(cluster) = Cluster::form(4, &flags) else { return };
+    let clients: Vec<Client> = cluster.up().map(|node| node.client()).collect();
+    let count = |mut client: Client| {
+        let moved = (0..200).filter_map(|round| transfer(&mut client, round % BANKS));
+        moved.inspect(|(from, to)| assert_eq!(-from, *to)).count() as i64
+    };
+    let acknowledged: i64 = std::thread::scope(|scope| {
+        let running: Vec<_> =
+            clients.into_iter().map(|it| scope.spawn(move || count(it))).collect();
+        running.into_iter().map(|it| it.join().expect("it has not failed")).sum()
+    });
+    let mut client = cluster.nodes[0].client();
+    let held = |bank| say(&mut client, &[&format!("GET {{{bank}}}to")])[0].parse::<i64>().unwrap();
+    let moved: i64 = (0..BANKS).map(held).sum();
+    assert!(acknowledged > 700 && (acknowledged..=800).contains(&moved), "{acknowledged}, {moved}");
+}
+
+#[test]
+fn a_write_through_another_node_spoils_a_watched_transaction() {
+    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let (mut watcher, mut other) = (cluster.nodes[0].client(), cluster.nodes[3].client());
+    for tag in 0..20 {
+        let (key, beside) = (format!("{{{tag}}}key"), format!("{{{tag}}}beside"));
+        assert_eq!(say(&mut watcher, &[&format!("WATCH {key}")]), ["+OK"]);
+        if tag % 2 == 1 {
+            cluster.nodes[2].client().store(&key, b"by memcached");
+        }
+        let told = say(&mut watcher, &["MULTI", &format!("SET {beside} mine"), "EXEC"]);
+        assert_eq!(told, [["+OK"], ["*-1"]][tag % 2]);
+        let renamed = say(&mut other, &[&format!("RENAME {beside} {key}")]);
+        assert_eq!(renamed, [["+OK"], ["-ERR no such key"]][tag % 2]);
+        let found = say(&mut watcher, &[&format!("MGET {key} {beside}")]);
+        assert_eq!(found, [["mine", "by memcached"][tag % 2], "$-1"]);
+    }
+}
+
+#[test]
+fn acknowledged_transactions_outlive_a_death_and_a_join() {
+    let Some(mut cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let (mut client, is_over) = (cluster.nodes[0].client(), AtomicBool::new(false));
+    let work = || {
+        let mut last = [(0, 0); BANKS];
+        for bank in (0..BANKS).cycle().take_while(|_| !is_over.load(Ordering::Relaxed)) {
+            if let Some((from, to)) = transfer(&mut client, bank) {
+                assert!(from < last[bank].0 && to > last[bank].1, "{from}, {to} after {last:?}");
+                last[bank] = (from, to);
+            }
+        }
+        assert!(last.iter().all(|(_, to)| *to > 0), "{last:?}");
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(work);
+        // Also if this thread fails.
+        let _end = Ending(&is_over);
+        cluster.grow().expect("it has started others");
+        cluster.wait_ready();
+        cluster.nodes[1].kill();
+        cluster.wait_state(1, "dead");
+        let mut other = cluster.nodes[4].client();
+        (0..BANKS).for_each(|bank| wait_for("a transfer", || transfer(&mut other, bank).is_some()));
+    });
+}
+
+/// Raises a flag when it is dropped.
+struct Ending<'f>(&'f AtomicBool);
+
+impl Drop for Ending<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn keys_of_several_tags_are_performed_tag_by_tag_where_that_is_allowed() {
+    let flags = [&THREE_COPIES[..], &["--cpus", "0,0", "--split-transactions"]].concat();
+    let Some(cluster) = Cluster::form(4, &flags) else { return };
+    let mut client = cluster.nodes[0].client();
+    let value = |key: usize| key.to_string().repeat(if key % 100 == 7 { 50_000 } else { 1 });
+    let both = |key| [format!("SET key{key} {}", value(key)), format!("GET key{key}")];
+    let commands: Vec<String> = (0..500).flat_map(both).collect();
+    let commands = ["MULTI"].into_iter().chain(commands.iter().map(|it| &it[..])).chain(["EXEC"]);
+    let told = say(&mut client, &commands.collect::<Vec<_>>());
+    assert!(told == (0..500).flat_map(|key| ["+OK".into(), value(key)]).collect::<Vec<_>>());
+    let told = say(&mut client, &["WATCH a", "MULTI", "SET b 1", "EXEC"]);
+    assert!(told[0].starts_with("-CROSSSLOT "), "{told:?}");
+}
