@@ -1,14 +1,17 @@
 //! Clients that keep what they have read, as CLIENT TRACKING lets them, never keep what has changed.
 
 mod live;
+#[path = "cluster/nodes.rs"]
+mod nodes;
 
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use live::resp::command;
-use live::{Noise, Server, judges};
+use live::{Client, Noise, Server, judges};
+use nodes::Cluster;
 
 /// Keys that are read and written.
 const KEYS: u64 = 300;
@@ -54,8 +57,8 @@ fn value(input: &[u8], at: &mut usize) -> Option<Value> {
 }
 
 impl CachingClient {
-    fn new(server: &Server, tracking: &str) -> Self {
-        let mut socket = TcpStream::connect(server.address()).expect("it accepts");
+    fn new(server: SocketAddr, tracking: &str) -> Self {
+        let mut socket = TcpStream::connect(server).expect("it accepts");
         socket.write_all(&command(&["HELLO", "3"])).expect("open");
         std::thread::sleep(Duration::from_millis(20));
         let mut greeting = [0; 4096];
@@ -142,9 +145,10 @@ impl CachingClient {
 }
 
 /// Changes keys in all ways, by both protocols.
-fn write_for(server: &Server, seed: u64, span: Duration) {
+fn write_for(server: SocketAddr, seed: u64, span: Duration) {
     let mut random = Noise::new(seed);
-    let (mut redis, mut memcached) = (server.connect(), server.connect());
+    let connect = || Client::new(TcpStream::connect(server).expect("it accepts"));
+    let (mut redis, mut memcached) = (connect(), connect());
     let begun = Instant::now();
     while begun.elapsed() < span {
         let key = format!("key:{}", random.below(KEYS));
@@ -172,26 +176,32 @@ fn write_for(server: &Server, seed: u64, span: Duration) {
                     command(&["EXEC"]),
                 ];
                 redis.send(&commands.concat());
-                (0..6).for_each(|_| drop(redis.line()));
+                // A cluster refuses most of them.
+                if (0..4).map(|_| redis.line()).last().is_some_and(|line| line == "*2") {
+                    (0..2).for_each(|_| drop(redis.line()));
+                }
             }
             _ => memcached.store(&key, text.as_bytes()),
         }
     }
 }
 
-/// Has clients keep values while others change them, and compares all when that has ended.
 fn check(flags: &[&str], tracking: &str) {
-    let server = Server::start(flags);
+    check_nodes(&[Server::start(flags).address()], tracking);
+}
+
+/// Has clients of all `nodes` keep values while others change them, and compares all when that has ended.
+fn check_nodes(nodes: &[SocketAddr], tracking: &str) {
     let span = Duration::from_secs(if judges() { 3 } else { 1 });
     let mut told = 0;
     std::thread::scope(|scope| {
         for seed in 0..2 {
-            let server = &server;
+            let server = nodes[seed as usize % nodes.len()];
             scope.spawn(move || write_for(server, 100 + seed, span));
         }
         let clients: Vec<_> = (0..8)
             .map(|seed| {
-                let server = &server;
+                let server = nodes[seed as usize % nodes.len()];
                 scope.spawn(move || {
                     let mut client = CachingClient::new(server, tracking);
                     let (mut random, begun) = (Noise::new(seed + 1), Instant::now());
@@ -208,7 +218,7 @@ fn check(flags: &[&str], tracking: &str) {
             .collect();
         let clients: Vec<CachingClient> =
             clients.into_iter().map(|client| client.join().expect("it has not failed")).collect();
-        let mut fresh = CachingClient::new(&server, "CLIENT TRACKING OFF");
+        let mut fresh = CachingClient::new(nodes[0], "CLIENT TRACKING OFF");
         let keys: Vec<Vec<u8>> = (0..KEYS).map(|n| format!("key:{n}").into_bytes()).collect();
         for key in &keys {
             fresh.socket.write_all(&command(&[b"GET".as_slice(), key])).expect("open");
@@ -237,7 +247,7 @@ fn no_client_keeps_what_has_changed() {
 fn no_client_keeps_what_was_flushed_though_cores_are_flushed_one_after_the_other() {
     let server = Server::start(&["-t", "2"]);
     let mut clients: Vec<CachingClient> =
-        (0..8).map(|_| CachingClient::new(&server, "CLIENT TRACKING ON")).collect();
+        (0..8).map(|_| CachingClient::new(server.address(), "CLIENT TRACKING ON")).collect();
     let keys: Vec<Vec<u8>> = (0..40).map(|n| format!("key:{n}").into_bytes()).collect();
     let mut other = server.connect();
     for round in 0..100 {
@@ -266,4 +276,46 @@ fn no_client_keeps_what_has_changed_if_the_table_is_too_small() {
 #[test]
 fn no_client_keeps_what_has_changed_under_its_prefix() {
     check(&["-t", "2"], "CLIENT TRACKING ON BCAST PREFIX key:");
+}
+
+/// Four nodes of two cores: each lacks some keys, whatever the copies and quorums are.
+fn cluster([copies, writes, reads]: [&str; 3]) -> Option<Cluster> {
+    let quorums = ["--replicas", copies, "--write-quorum", writes, "--read-quorum", reads];
+    Cluster::form(4, &[&quorums[..], &["--cpus", "0,0"]].concat())
+}
+
+#[test]
+fn no_client_of_a_cluster_keeps_what_has_changed() {
+    for replication in [["3", "2", "2"], ["1", "1", "1"]] {
+        let Some(cluster) = cluster(replication) else { return };
+        check_nodes(&cluster.addresses(), "CLIENT TRACKING ON");
+    }
+}
+
+#[test]
+fn a_client_hears_of_each_key_that_changes_on_other_nodes_and_forgets_all_when_one_dies() {
+    let Some(mut cluster) = cluster(["1", "1", "1"]) else { return };
+    let mut keeper = CachingClient::new(cluster.nodes[0].address(), "CLIENT TRACKING ON");
+    let keys: Vec<Vec<u8>> = (0..40).map(|n| format!("key:{n}").into_bytes()).collect();
+    // The other nodes have it forget everything when they begin to tell.
+    let keep_all = |keeper: &mut CachingClient| {
+        while keeper.listen(SILENCE) || !keys.iter().all(|key| keeper.kept.contains_key(key)) {
+            if keeper.asked.is_empty() && keeper.kept.len() < keys.len() {
+                keeper.ask_for(keys.clone());
+            }
+        }
+    };
+    keep_all(&mut keeper);
+    for (number, key) in keys.iter().enumerate() {
+        cluster.nodes[number % 4].client().store(str::from_utf8(key).expect("text"), b"new");
+        while keeper.kept.contains_key(key) {
+            assert!(keeper.listen(Duration::from_secs(10)), "it is not told of key {number}");
+        }
+        assert_eq!(keeper.kept.len(), keys.len() - number - 1, "it keeps the others");
+    }
+    keep_all(&mut keeper);
+    cluster.nodes[2].kill();
+    while !keeper.kept.is_empty() {
+        assert!(keeper.listen(Duration::from_secs(20)), "it keeps values of a dead node");
+    }
 }

@@ -199,9 +199,10 @@ impl Worker {
         if let Some(cluster) = &mut self.cluster {
             worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
             more |= self.core.engine.has_transactions_to_replicate();
+            self.core.follow_other_nodes(&mut self.mesh, &mut cluster.links);
         }
         more |= self.core.engine.shard.maintain(now, MAINTENANCE_PER_TURN);
-        self.core.tell_changes(&mut self.mesh);
+        self.core.tell_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
         more |= self.core.tell_waiting(&mut self.mesh);
         more |= self.core.deliver_messages(&mut self.mesh);
         self.prefaulter.note_used(self.core.engine.shard.touched_bytes(), now);

@@ -98,6 +98,7 @@ mod stale;
 mod tests;
 mod tombstones;
 mod topology;
+mod tracking;
 mod transaction;
 mod writing;
 
@@ -119,6 +120,7 @@ use range_transfer::RangeTransfers;
 pub use settings::{CoordinatorCounters, CoordinatorSettings};
 use spreading::Spreading;
 use topology::Topology;
+use tracking::Trackers;
 
 /// How often an operation in progress is checked.
 pub const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -188,6 +190,9 @@ pub trait Effects {
     /// A client of another node has published a message, for subscribers of this one.
     fn publish(&mut self, _kind: ChannelKind, _channel: &[u8], _message: &[u8]) {}
 
+    /// Clients that keep the value of `key`, or without one any value, are to forget it.
+    fn invalidate(&mut self, _key: Option<Key<'_>>) {}
+
     /// Everything this core gained up to the roster of this epoch has been copied.
     fn ranges_complete(&mut self, epoch: u64);
 }
@@ -223,6 +228,7 @@ pub struct Coordinator {
     leases: Leases,
     grants: Grants,
     spreading: Spreading,
+    trackers: Trackers,
     /// The newest version up to which any database is flushed.
     flushed: Version,
     transfers: RangeTransfers,
@@ -292,6 +298,7 @@ impl Coordinator {
             leases: Leases::new(settings.hot_keys.cache_bytes_max, hasher()),
             grants: Grants::new(hasher()),
             spreading: Spreading::new(me, hasher()),
+            trackers: Trackers::default(),
             flushed: Version::NONE,
             transfers: RangeTransfers::new(hasher()),
             range_source: RangeSource::default(),

@@ -14,6 +14,7 @@ use super::finishing::count_prefix;
 use super::store::{ShardStore, enable_tombstones};
 use super::{BATCH, Engine, Finishing};
 use crate::prefixes::PrefixCounters;
+use crate::tracking::Invalidated;
 use crate::transaction::FOR_TRANSACTION;
 use ringlane_cluster::coordinator::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::flushed::Flushed;
@@ -22,10 +23,10 @@ use ringlane_cluster::message::Messages;
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::version::Version;
 use ringlane_ring::Point;
-use ringlane_shard::Shard;
+use ringlane_shard::{Shard, ShardChange};
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::codec;
-use ringlane_types::key::{Database, Databases};
+use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
@@ -88,6 +89,7 @@ struct Answers {
     settled: Option<u64>,
     /// What clients of other nodes have published.
     publications: Vec<Publication>,
+    invalidated: Invalidated,
 }
 
 /// The environment of one core's coordinator during one call.
@@ -138,6 +140,10 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
 
     fn publish(&mut self, kind: ChannelKind, channel: &[u8], message: &[u8]) {
         self.answers.publications.push(Publication::new(kind, channel, message));
+    }
+
+    fn invalidate(&mut self, key: Option<Key<'_>>) {
+        self.answers.invalidated.add(key);
     }
 
     fn ranges_complete(&mut self, epoch: u64) {
@@ -396,6 +402,43 @@ impl Engine {
     pub fn take_publications(&mut self) -> Vec<Publication> {
         let cluster_part = self.cluster_part.as_mut();
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.answers.publications))
+    }
+
+    /// Takes the keys that have changed on other nodes, for the clients of all cores that keep values.
+    #[inline]
+    pub fn take_invalidated(&mut self) -> Option<Invalidated> {
+        let invalidated = &mut self.cluster_part.as_mut()?.answers.invalidated;
+        (!invalidated.is_empty()).then(|| std::mem::take(invalidated))
+    }
+
+    /// Has other nodes tell of their changes, as long as clients of this core keep values.
+    #[inline]
+    pub fn ask_for_changes(&mut self, now: Instant, links: &mut impl PeerOutbox) {
+        if self.pubsub.trackers() > 0 {
+            self.coordinate(now, links, |coordinator, turn| {
+                coordinator.ask_for_changes(now, turn.effects);
+            });
+        }
+    }
+
+    /// Shows the changes of the shard since the last time, and tells other nodes that want to hear of them.
+    pub fn take_changes(
+        &mut self,
+        now: Instant,
+        mut links: Option<&mut impl PeerOutbox>,
+        mut show: impl FnMut(ShardChange<'_>),
+    ) {
+        self.shard.take_changes(now, |change| {
+            if let Some((part, links)) = self.cluster_part.as_mut().zip(links.as_deref_mut()) {
+                let key = match change {
+                    ShardChange::Record { key, .. } => Some(key),
+                    ShardChange::Flush { .. } | ShardChange::Unknown => None,
+                };
+                let effects = &mut TurnEffects { links, answers: &mut part.answers };
+                part.coordinator.tell_change(key, now, effects);
+            }
+            show(change);
+        });
     }
 
     /// Whether there are collected answers.

@@ -71,6 +71,7 @@ pub use prefixes::{PREFIX_DELIMITER, PREFIXES_MAX, PrefixCounters};
 pub use quantum::WORK_WEIGHT;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
+pub use tracking::Invalidated;
 pub use transaction::Transaction;
 use transaction::Transactions;
 use transaction::execution::Execution;

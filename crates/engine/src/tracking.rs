@@ -7,6 +7,37 @@ use super::{Asked, Engine, Session};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::resp::{Tracking, TrackingMode};
 use ringlane_protocol::{Decoder, Reply, ReplyForm};
+use ringlane_types::key::{Key, KeyBuf};
+
+/// Bytes of keys that other nodes may report in one turn. With more, all are taken to have changed.
+const INVALIDATED_BYTES_MAX: usize = 256 << 10;
+
+/// What other nodes have reported as changed.
+#[derive(Debug, Default)]
+pub struct Invalidated {
+    /// The keys.
+    pub keys: Vec<KeyBuf>,
+    /// Any key may have.
+    pub are_all: bool,
+    bytes: usize,
+}
+
+impl Invalidated {
+    pub(crate) fn add(&mut self, key: Option<Key<'_>>) {
+        self.bytes += key.map_or(0, |key| key.len() + size_of::<KeyBuf>());
+        match key {
+            Some(key) if !self.are_all && self.bytes <= INVALIDATED_BYTES_MAX => {
+                self.keys.push(key.into());
+            }
+            _ => *self = Self { are_all: true, ..Self::default() },
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.are_all && self.keys.is_empty()
+    }
+}
 
 impl Engine {
     /// Tells a connection of changes from now on, or of none.
@@ -16,9 +47,6 @@ impl Engine {
         tracking: &Tracking<'_>,
         client: ClientRef,
     ) -> &'static [u8] {
-        if self.cluster_part.is_some() {
-            return b"-ERR CLIENT TRACKING needs a standalone node\r\n";
-        }
         if tracking.mode != TrackingMode::Off {
             let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(client.connection));
             for prefix in tracking.prefixes {

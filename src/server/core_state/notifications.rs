@@ -12,7 +12,9 @@ use log::Level;
 use super::CoreState;
 use crate::config::notifications::Notifications;
 use crate::server::core_message::CoreMessage;
+use crate::server::links::LinkTable;
 use crate::server::mesh::Mesh;
+use ringlane_cluster::coordinator::Coordinator;
 use ringlane_pubsub::{BEHIND_SLOT, ChangedKey, ChangedKeys, PubSub};
 use ringlane_shard::ShardChange;
 use ringlane_types::channel::ChannelKind;
@@ -32,7 +34,9 @@ impl CoreState {
     pub(in crate::server) fn follow_changes(&mut self, mesh: &Mesh) {
         let events = self.node.tells_events();
         self.engine.tells_events = events;
-        let is_wanted = self.engine.pubsub.trackers() > 0 || mesh.want_changes(events);
+        let is_wanted = self.engine.pubsub.trackers() > 0
+            || mesh.want_changes(events)
+            || self.engine.coordinator().is_some_and(Coordinator::has_trackers);
         if is_wanted != self.engine.shard.is_followed() {
             self.engine.shard.follow_changes(is_wanted);
         }
@@ -50,21 +54,45 @@ impl CoreState {
 
     /// Has the clients of all cores be told what has changed here.
     #[inline]
-    pub(in crate::server) fn tell_changes(&mut self, mesh: &mut Mesh) {
+    pub(in crate::server) fn tell_changes(
+        &mut self,
+        mesh: &mut Mesh,
+        links: Option<&mut LinkTable>,
+    ) {
         if self.engine.shard.is_followed() {
-            self.spread_changes(mesh);
+            self.spread_changes(mesh, links);
+        }
+    }
+
+    /// Has other nodes tell what changes there, and passes that on to the clients of all cores that keep values.
+    #[inline]
+    pub(in crate::server) fn follow_other_nodes(&mut self, mesh: &mut Mesh, links: &mut LinkTable) {
+        self.engine.ask_for_changes(self.now, links);
+        let Some(invalidated) = self.engine.take_invalidated() else { return };
+        let (here, tracks) = (self.engine.config().core, self.engine.pubsub.trackers() > 0);
+        for core in 0..self.core_count() {
+            if !(core == here && tracks || mesh.wants_changes(core, false)) {
+                continue;
+            }
+            if invalidated.are_all {
+                mesh.send(core, CoreMessage::Flushed);
+            }
+            for key in &invalidated.keys {
+                mesh.tell_change(core, &ChangedKey { key: key.get(), author: 0, change: None });
+            }
         }
     }
 
     #[cold]
-    fn spread_changes(&mut self, mesh: &mut Mesh) {
+    fn spread_changes(&mut self, mesh: &mut Mesh, links: Option<&mut LinkTable>) {
+        let is_clustered = links.is_some();
         let (here, events) = (self.engine.config().core, self.engine.tells_events);
         let cores: Vec<u32> = (0..self.core_count())
             .filter(|core| *core == here || mesh.wants_changes(*core, events))
             .collect();
         let databases = *self.engine.databases();
         let mut flushed = Databases::NONE;
-        self.engine.shard.take_changes(self.now, |shown| match shown {
+        self.engine.take_changes(self.now, links, |shown| match shown {
             ShardChange::Record { key, author, change, .. } => {
                 let key = Key { database: databases.shown(key.database), ..key };
                 let changed = ChangedKey { key, author, change };
@@ -76,8 +104,8 @@ impl CoreState {
             }
         });
         // The first core is flushed last. Until then clients can read old values there, whatever their own cores
-        // have told them.
-        if flushed != Databases::NONE && here == 0 {
+        // have told them. In a cluster cores are flushed in any order.
+        if flushed != Databases::NONE && (here == 0 || is_clustered) {
             cores.iter().for_each(|core| mesh.send(*core, CoreMessage::Flushed));
         }
         if flushed != Databases::NONE

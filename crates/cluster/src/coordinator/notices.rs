@@ -47,6 +47,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
+        self.lose_track(None, turn.effects);
         let Self { topology, .. } = self;
         let member = view.roster().member(topology.me);
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {
@@ -88,6 +89,8 @@ impl Coordinator {
         event: LinkEvent,
         turn: &mut Turn<'_, S, O>,
     ) {
+        let (LinkEvent::Up { peer, .. } | LinkEvent::Down { peer, .. }) = event;
+        self.lose_track(Some(peer.node), turn.effects);
         match event {
             LinkEvent::Up { peer, facts } => {
                 if self.topology.meet(peer.node, facts) == Meeting::Restarted {

@@ -101,6 +101,8 @@ impl Coordinator {
                 let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
                 turn.effects.publish(kind, channel, message);
             }
+            NodeMessage::Track => self.track(from, turn.now, turn.effects),
+            NodeMessage::Changed { key } => self.changed(key, turn.now, turn.effects),
             _ => self.counters.malformed += 1,
         }
     }

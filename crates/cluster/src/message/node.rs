@@ -3,6 +3,7 @@
 use super::super::flushed::Flushed;
 use super::super::roster_consensus;
 use super::super::version::Version;
+use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -102,6 +103,13 @@ pub enum NodeMessage<'b> {
         /// Its end.
         until: Instant,
     },
+    /// Clients of the sender keep values: tell it for a while of changes of keys that it does not hold.
+    Track,
+    /// Answer to [`NodeMessage::Track`], for each change.
+    Changed {
+        /// The key; `None` if any may have changed.
+        key: Option<Key<'b>>,
+    },
     /// A message for all of the receiver's clients that have subscribed to its channel. Any core may
     /// send it.
     Publish {
@@ -129,6 +137,7 @@ impl<'b> NodeMessage<'b> {
         out[start..start + 4].copy_from_slice(&bytes.to_le_bytes());
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm per message")]
     fn write_fields(&self, out: &mut Vec<u8>) {
         match self {
             NodeMessage::Consensus(message) => {
@@ -191,6 +200,11 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 11);
                 [since, until].into_iter().for_each(|time| out.put_u64(time.as_millis()));
             }
+            NodeMessage::Track => out.put_u8(NODE_TAGS + 12),
+            NodeMessage::Changed { key } => {
+                out.put_u8(NODE_TAGS + 13);
+                key.iter().for_each(|key| out.put_key(*key));
+            }
             NodeMessage::Publish { is_shard, channel, message } => {
                 out.put_u8(NODE_TAGS + 9);
                 out.put_u8(*is_shard as u8);
@@ -243,6 +257,10 @@ impl<'b> NodeMessage<'b> {
             11 => {
                 let [since, until] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
                 NodeMessage::Replicated { since, until }
+            }
+            12 => NodeMessage::Track,
+            13 => {
+                NodeMessage::Changed { key: (reader.left() > 0).then(|| reader.key()).transpose()? }
             }
             _ => return Err(CodecError::Unknown),
         };

@@ -100,6 +100,9 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         NodeMessage::Compared { round: 1 },
         NodeMessage::Flush { flushed: Flushed::NOTHING },
         NodeMessage::HotKeys { rates: b"some" },
+        NodeMessage::Track,
+        NodeMessage::Changed { key: None },
+        NodeMessage::Changed { key: Some(Key::from(b"key")) },
         NodeMessage::Replicated {
             since: ringlane_types::time::Instant::from_millis(1),
             until: ringlane_types::time::Instant::from_millis(2),

@@ -1,0 +1,106 @@
+//! Client-side caching across nodes: a node whose clients keep values hears of changes of keys that it does not hold.
+//!
+//! It asks all cores of the others again and again. Every replica tells of its own change, not only the coordinator:
+//! a client that reads again at once may still find the old value, and is then told again by a replica that it has
+//! read. Where a message may have been lost, all keys are taken to have changed.
+//!
+//! Refused: to tell replicas which keys were read. That would cost a message for each read, and memory that clients
+//! of other nodes choose.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::super::identity::NodeKey;
+use super::super::link::Peer;
+use super::super::message::NodeMessage;
+use super::{Coordinator, Effects};
+use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
+
+/// How often a core whose clients keep values says so.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// For how long it is believed.
+const TOLD_FOR: Duration = Duration::from_secs(30);
+
+/// Who wants to hear of changes.
+#[derive(Debug, Default)]
+pub(super) struct Trackers {
+    /// Other nodes that have missed nothing, and until when they are told.
+    others: BTreeMap<NodeKey, Instant>,
+    /// When this core asks next.
+    ask_at: Instant,
+}
+
+impl Coordinator {
+    /// Whether [`Coordinator::tell_change`] has anybody to tell.
+    #[inline]
+    pub fn has_trackers(&self) -> bool {
+        !self.trackers.others.is_empty()
+    }
+
+    /// Asks the other nodes to tell of changes, if that is due. To be called often while clients keep values.
+    pub fn ask_for_changes(&mut self, now: Instant, effects: &mut impl Effects) {
+        let copies = usize::from(self.settings.replication.replicas());
+        let has_all = self.view().is_some_and(|view| view.roster().members().len() <= copies);
+        if now < self.trackers.ask_at || has_all && self.topology.is_member {
+            return;
+        }
+        self.trackers.ask_at = now.after(ASK_EVERY);
+        for (node, facts) in self.topology.linked() {
+            for core in 0..facts.core_count {
+                if let Some(out) = effects.request_buffer(Peer { node, core }, 0).open() {
+                    NodeMessage::Track.write(out);
+                }
+            }
+        }
+    }
+
+    /// A record has changed here, or without a `key` any may have.
+    pub fn tell_change(&mut self, key: Option<Key<'_>>, now: Instant, effects: &mut impl Effects) {
+        key.into_iter().for_each(|key| self.leases.end(key, now));
+        if !self.has_trackers() {
+            return;
+        }
+        let members = key.map(|key| self.topology.members(self.point_of(&key))).unwrap_or_default();
+        let topology = &self.topology;
+        // Whoever misses a change is told so when it asks again.
+        self.trackers.others.retain(|&node, until| {
+            let to = topology.peer(node, key.unwrap_or(Key::from(b"")));
+            *until > now
+                && (members.iter().any(|(replica, _)| *replica == node)
+                    || to
+                        .and_then(|to| effects.request_buffer(to, 0).open())
+                        .map(|out| NodeMessage::Changed { key }.write(out))
+                        .is_some())
+        });
+    }
+
+    /// Another node wants to hear of changes.
+    pub(super) fn track(&mut self, from: Peer, now: Instant, effects: &mut impl Effects) {
+        let was_told = self.trackers.others.insert(from.node, now.after(TOLD_FOR)).is_some();
+        if !was_told && let Some(out) = effects.buffer_for(from) {
+            NodeMessage::Changed { key: None }.write(out);
+        }
+    }
+
+    /// Another node tells of a change. Copies go first, or a client would read them again.
+    pub(super) fn changed(
+        &mut self,
+        key: Option<Key<'_>>,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        if let Some(key) = key {
+            self.leases.end(key, now);
+            self.hot_keys.note_written(key, now);
+        }
+        effects.invalidate(key);
+    }
+
+    /// Changes may have gone unheard: a link with `node` has come or gone, or keys have other replicas now.
+    pub(super) fn lose_track(&mut self, node: Option<NodeKey>, effects: &mut impl Effects) {
+        self.trackers.others.retain(|other, _| Some(*other) != node);
+        self.trackers.ask_at = Instant::default();
+        effects.invalidate(None);
+    }
+}
