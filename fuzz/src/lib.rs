@@ -125,7 +125,9 @@ impl Connection {
                     start += consumed;
                 }
                 // An interim answer of HTTP, which comes once for its request.
-                Step::Answer { consumed: 0, answer, .. } if interim.replace(start) != Some(start) => {
+                Step::Answer { consumed: 0, answer, .. }
+                    if interim.replace(start) != Some(start) =>
+                {
                     self.answer(answer);
                     continue;
                 }

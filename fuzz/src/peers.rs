@@ -13,7 +13,7 @@ use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster::message::{
     Forward, ForwardOutcome, LeaseMessage, Message, Messages, NodeMessage, OperationId,
-    ReadOutcome, WriteOutcome,
+    ReadOutcome, TransactionMessage, WriteOutcome,
 };
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::{Content, Live, Record, RetentionTimes};
@@ -40,8 +40,11 @@ use ringlane_types::wire::Writer;
 use crate::NOW;
 use crate::choices::Choices;
 
+mod leases;
+mod transactions;
+
 const SEED: u64 = 7;
-const KEYS: [&[u8]; 6] = [b"a", b"b", b"c", b"dd", b"eee", &[b'f'; 250]];
+const KEYS: [&[u8]; 6] = [b"a", b"b", b"c", b"{a}d", b"{a}e", &[b'f'; 250]];
 
 /// Reads `input` as what happens to a core.
 pub fn check(input: &[u8]) {
@@ -244,6 +247,10 @@ impl Core {
                 }
                 continue;
             }
+            if TransactionMessage::is_one(message) {
+                self.operations.push(transactions::operation_of(message));
+                continue;
+            }
             match Message::read(message).expect("own encoding") {
                 Message::Write { operation: OperationId(number), .. }
                 | Message::Read { operation: OperationId(number), .. }
@@ -261,7 +268,8 @@ impl Core {
     fn ask(&mut self, choices: &mut Choices<'_>) {
         let key = a_key(choices);
         let value = choices.bytes();
-        let operation = self.operation(value, choices);
+        let steps = self.steps(key, choices);
+        let operation = self.operation_or(&steps, value, choices);
         let hash = KeyHash::of_key(key, &HashSecret::of_seed(SEED));
         let request = Request { key: key.bytes, hash, operation };
         let consistency = consistency(choices);
@@ -338,7 +346,8 @@ impl Core {
     fn hear(&mut self, choices: &mut Choices<'_>) {
         let from = Peer { node: key_of(2 + choices.byte() % 4), core: choices.byte() as u16 % 2 };
         let mut body = Vec::new();
-        match choices.byte() % 16 {
+        match choices.byte() % 19 {
+            16.. => self.transaction_message(choices, &mut body),
             0..=9 => self.message(choices, &mut body),
             10 => self.lease_message(choices, &mut body),
             11..=14 => self.node_message(choices, &mut body),
@@ -418,7 +427,8 @@ impl Core {
                 _ => Message::Merged { ticket: number },
             },
             _ => {
-                let operation = self.operation(value, choices);
+                let steps = self.steps(key, choices);
+                let operation = self.operation_or(&steps, value, choices);
                 let hash = KeyHash::of_key(key, &HashSecret::of_seed(0));
                 let request = Request { key: key.bytes, hash, operation };
                 inner.resize(encoded_request_bytes(&request), 0);
@@ -445,25 +455,6 @@ impl Core {
         message.write(out);
     }
 
-    fn lease_message(&self, choices: &mut Choices<'_>, out: &mut Vec<u8>) {
-        let (ticket, key, value) =
-            (choices.pick(&self.operations), a_key(choices), choices.bytes());
-        let message = match choices.byte() % 4 {
-            0 => {
-                let duration = Duration::from_millis(5 * u64::from(choices.byte()));
-                let (stamp, known) = (self.stamp(choices), self.version(choices));
-                LeaseMessage::Lease { ticket, stamp, duration, known, key }
-            }
-            1 => {
-                let record = choices.flag().then(|| self.record(value, choices));
-                LeaseMessage::Granted { ticket, key, record }
-            }
-            2 => LeaseMessage::Revoke { ticket, key },
-            _ => LeaseMessage::Released { ticket, key },
-        };
-        message.write(out);
-    }
-
     fn response(&self, value: &[u8], choices: &mut Choices<'_>, out: &mut Vec<u8>) {
         let response = match choices.byte() % 8 {
             0 => Response::Stored { cas: 3, value_bytes: 2 },
@@ -486,7 +477,7 @@ impl Core {
         let horizon = self.version(choices);
         let flushed = Flushed::of(Databases::from_bits(choices.number() as u16), version);
         let mut inner = Vec::new();
-        match choices.byte() % 9 {
+        match choices.byte() % 11 {
             0 => {
                 let settled = choices.byte() as u64 % 8;
                 NodeMessage::Status { stamp, epoch, settled, flushed, hot: choices.bytes() }
@@ -532,6 +523,8 @@ impl Core {
                 NodeMessage::Want { round, keys: &inner }.write(out);
             }
             7 => NodeMessage::Compared { round }.write(out),
+            8 => NodeMessage::Track.write(out),
+            9 => NodeMessage::Changed { key: choices.flag().then(|| a_key(choices)) }.write(out),
             _ => NodeMessage::Flush { flushed }.write(out),
         }
     }

@@ -1,0 +1,67 @@
+//! Transactions that clients and peers ask for, and what peers say about their keys.
+
+use ringlane_cluster::message::Entry;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::key::hash_tag;
+use ringlane_types::transaction::{Role, TransactionStep};
+
+use super::*;
+
+/// The number under which the core has sent a message.
+pub(super) fn operation_of(message: &[u8]) -> u64 {
+    let (TransactionMessage::Read { operation, .. }
+    | TransactionMessage::Records { operation, .. }
+    | TransactionMessage::Write { operation, .. }) =
+        TransactionMessage::read(message).expect("own encoding");
+    operation.0
+}
+
+impl Core {
+    /// Mostly none; else a few steps on keys with the tag of `first`.
+    pub(super) fn steps(&self, first: Key<'_>, choices: &mut Choices<'_>) -> Vec<u8> {
+        let mut steps = Vec::new();
+        for _ in 0..(choices.byte() % 16).saturating_sub(11) {
+            let key = Some(a_key(choices)).filter(|key| hash_tag(key) == hash_tag(&first));
+            let (key, value) = (key.unwrap_or(first), choices.bytes());
+            let hash = KeyHash::of_key(key, &HashSecret::of_seed(SEED));
+            let request =
+                Request { key: key.bytes, hash, operation: self.operation(value, choices) };
+            let role = choices.pick(&[Role::Command, Role::Required, Role::Condition(None)]);
+            TransactionStep { role, request }.write(&mut steps);
+        }
+        steps
+    }
+
+    /// A transaction of these `steps`, or without any another operation.
+    pub(super) fn operation_or<'v>(
+        &self,
+        steps: &'v [u8],
+        value: &'v [u8],
+        choices: &mut Choices<'_>,
+    ) -> Operation<'v> {
+        match steps {
+            [] => self.operation(value, choices),
+            _ => Operation::Call(Call::new(Function::Transaction, Arguments(steps))),
+        }
+    }
+
+    pub(super) fn transaction_message(&self, choices: &mut Choices<'_>, out: &mut Vec<u8>) {
+        let operation = OperationId(choices.pick(&self.operations));
+        let (stamp, version, flag) = (self.stamp(choices), self.version(choices), choices.flag());
+        let mut entries = Vec::new();
+        for _ in 0..choices.byte() % 4 {
+            let (key, known, value) = (a_key(choices), self.version(choices), choices.bytes());
+            let record = choices.flag().then(|| Record { version, ..self.record(value, choices) });
+            Entry { key, known, record }.write(&mut entries);
+        }
+        let entries = &entries;
+        let message = match choices.byte() % 3 {
+            0 => TransactionMessage::Read { operation, stamp, promise: version, entries },
+            1 => TransactionMessage::Records { operation, is_complete: flag, entries },
+            _ => {
+                TransactionMessage::Write { operation, stamp, version, is_promised: flag, entries }
+            }
+        };
+        message.write(out);
+    }
+}
