@@ -9,6 +9,7 @@ import sys
 import tempfile
 
 from harness import binary_from_arguments, every_core, require, server
+from nodes import cluster
 
 require("django", "redis", "pymemcache")
 
@@ -29,22 +30,28 @@ CACHES = {{
 """
 
 
+def run(source, running, *suites):
+    with tempfile.TemporaryDirectory() as scratch:
+        with open(os.path.join(scratch, "ringlane_settings.py"), "w") as settings:
+            settings.write(SETTINGS.format(address=running.address))
+        # One at a time: they flush the cache.
+        command = [sys.executable, "runtests.py", "--parallel=1", "--settings=ringlane_settings"]
+        command += [f"cache.tests.{suite}" for suite in suites]
+        environment = {**os.environ, "PYTHONPATH": os.pathsep.join([scratch, source])}
+        subprocess.run(command, cwd=os.path.join(source, "tests"), env=environment, check=True, timeout=300)
+
+
 def main():
     binary = binary_from_arguments()
     source = os.environ.get("DJANGO_SOURCE", "")
-    tests = os.path.join(source, "tests")
-    if not os.path.isfile(os.path.join(tests, "runtests.py")):
+    if not os.path.isfile(os.path.join(source, "tests", "runtests.py")):
         print("SKIPPED: DJANGO_SOURCE names no source distribution of Django", flush=True)
         sys.exit(77)
-    with server(binary, 64, every_core()) as running, tempfile.TemporaryDirectory() as scratch:
-        with open(os.path.join(scratch, "ringlane_settings.py"), "w") as settings:
-            settings.write(SETTINGS.format(address=running.address))
-        suites = ["cache.tests.RedisCacheTests", "cache.tests.PyMemcacheCacheTests"]
-        # One at a time: they flush the cache.
-        command = [sys.executable, "runtests.py", "--parallel=1", "--settings=ringlane_settings", *suites]
-        path = os.pathsep.join([scratch, source])
-        environment = {**os.environ, "PYTHONPATH": path}
-        subprocess.run(command, cwd=tests, env=environment, check=True, timeout=300)
+    with server(binary, 64, every_core()) as running:
+        run(source, running, "RedisCacheTests", "PyMemcacheCacheTests")
+    # `set_many` is a transaction on keys without tags.
+    with cluster(binary, 3, 2, 2, more=["--split-transactions"]) as nodes:
+        run(source, nodes[0], "RedisCacheTests")
 
 
 main()

@@ -1,6 +1,7 @@
 """django-redis and Flask-Caching, with the settings of their manuals."""
 
-from harness import binary_from_arguments, core_counts, require, server
+from harness import binary_from_arguments, require
+from nodes import setups
 
 django_conf, flask, flask_caching = require("django.conf", "flask", "flask_caching")
 
@@ -41,11 +42,10 @@ def main():
     binary = binary_from_arguments()
     django_conf.settings.configure()
     (django_redis_cache,) = require("django_redis.cache")
-    for cores in core_counts():
-        with server(binary, 64, cores) as running:
-            django_redis(django_redis_cache.RedisCache(f"redis://{running.address}/1", {}))
-            flask_cache(running)
-        print(f"django-redis and Flask-Caching: right answers from {cores} cores", flush=True)
+    for running, name in setups(binary):
+        django_redis(django_redis_cache.RedisCache(f"redis://{running.address}/1", {}))
+        flask_cache(running)
+        print(f"django-redis and Flask-Caching: right answers from {name}", flush=True)
 
 
 main()

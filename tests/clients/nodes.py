@@ -1,10 +1,10 @@
-"""Clusters of real nodes for cluster-aware clients of Redis."""
+"""Clusters of real nodes for clients of Redis."""
 
 import contextlib
 import socket
 import time
 
-from harness import Server, free_port
+from harness import Server, core_counts, free_port, server
 
 
 def ask(port, command):
@@ -23,7 +23,7 @@ def until(holds, seconds, what):
 
 
 @contextlib.contextmanager
-def cluster(binary, copies, write=None, read=None, count=3):
+def cluster(binary, copies, write=None, read=None, count=3, more=()):
     """Nodes that keep this many copies of each key; `redis_port` is where they take cluster-aware clients."""
     links = [free_port() for _ in range(count)]
     join = ",".join(f"127.0.0.1:{port}" for port in links)
@@ -33,7 +33,7 @@ def cluster(binary, copies, write=None, read=None, count=3):
         for link in links:
             port = free_port()
             flags = ["--redis-port", str(port), "--redis-cluster", "--cluster-listen", f"127.0.0.1:{link}"]
-            nodes.append(Server(binary, 64, 1, "1m", *flags, "--join", join, *quorums, "--log", "error"))
+            nodes.append(Server(binary, 64, 1, "1m", *flags, "--join", join, *quorums, "--log", "error", *more))
             nodes[-1].redis_port = port
         until(lambda: all(is_ready(node, count) for node in nodes), 30, "a cluster of all nodes")
         yield nodes
@@ -46,3 +46,14 @@ def cluster(binary, copies, write=None, read=None, count=3):
 def is_ready(node, count):
     facts = ask(node.redis_port, "CLUSTER INFO")
     return "cluster_state:ok" in facts and f"cluster_size:{count}\r" in facts
+
+
+def setups(binary):
+    """A node with one core, one with all, and one of three that keep three copies; each with its description."""
+    for cores in core_counts():
+        with server(binary, 64, cores) as running:
+            running.is_clustered = False
+            yield running, f"{cores} cores"
+    with cluster(binary, 3, 2, 2, more=["--split-transactions"]) as nodes:
+        nodes[0].is_clustered = True
+        yield nodes[0], "three nodes"

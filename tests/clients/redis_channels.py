@@ -3,7 +3,8 @@
 import threading
 import time
 
-from harness import binary_from_arguments, core_counts, require, server
+from harness import binary_from_arguments, require
+from nodes import setups
 
 (redis,) = require("redis")
 
@@ -84,15 +85,14 @@ def long_messages(client):
 
 def main():
     binary = binary_from_arguments()
-    for cores in core_counts():
-        with server(binary, 64, cores) as running:
-            for protocol in (2, 3):
-                client = redis.Redis(port=running.port, protocol=protocol)
-                channels_and_patterns(client)
-                many_in_order(client)
-                long_messages(client)
-                client.close()
-            print(f"redis-py {redis.__version__}: all messages from {cores} cores")
+    for running, name in setups(binary):
+        for protocol in (2, 3):
+            client = redis.Redis(port=running.port, protocol=protocol)
+            channels_and_patterns(client)
+            many_in_order(client)
+            long_messages(client)
+            client.close()
+        print(f"redis-py {redis.__version__}: all messages from {name}")
 
 
 main()

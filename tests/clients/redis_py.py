@@ -2,7 +2,8 @@
 
 import time
 
-from harness import binary_from_arguments, core_counts, require, server
+from harness import binary_from_arguments, require
+from nodes import setups
 
 redis, pymemcache, cache = require("redis", "pymemcache.client.base", "redis.cache")
 
@@ -36,9 +37,9 @@ def many(client):
     assert answers[2::3] == list(range(1, 5001))
 
 
-def transactions(client):
+def transactions(client, is_clustered):
     """Those of pipelines, which are the default, and with keys that must not change."""
-    pairs = {f"key{i}": i for i in range(20_000)}
+    pairs = {f"key{i}": i for i in range(4000 if is_clustered else 20_000)}
     pipeline = client.pipeline()
     for key, value in pairs.items():
         pipeline.set(key, value, ex=100)
@@ -46,24 +47,28 @@ def transactions(client):
     *answers, ttl = client.pipeline().get("key7").mget("key1", "key2").delete("key1").ttl("key2").execute()
     assert answers == [b"7", [b"1", b"2"], 1] and 70 < ttl <= 100
 
-    def double(pipeline):
-        value = int(pipeline.get("key3"))
-        pipeline.multi()
-        pipeline.set("key3", 2 * value).set("key4", value)
+    # What must change as one has the same replicas.
+    tag = "{tag}" if is_clustered else ""
+    client.set(tag + "key3", 3)
 
-    client.transaction(double, "key3", "key4")
-    assert client.mget("key3", "key4") == [b"6", b"3"]
+    def double(pipeline):
+        value = int(pipeline.get(tag + "key3"))
+        pipeline.multi()
+        pipeline.set(tag + "key3", 2 * value).set(tag + "key4", value)
+
+    client.transaction(double, tag + "key3", tag + "key4")
+    assert client.mget(tag + "key3", tag + "key4") == [b"6", b"3"]
     with client.pipeline() as pipeline:
-        pipeline.watch("key3")
-        client.set("key3", "other")
+        pipeline.watch(tag + "key3")
+        client.set(tag + "key3", "other")
         pipeline.multi()
         try:
-            pipeline.set("key3", "mine").execute()
+            pipeline.set(tag + "key3", "mine").execute()
             raise SystemExit("a watched key has changed, and nobody has noticed")
         except redis.WatchError:
             pass
-    assert client.msetnx({"one": 1, "two": 2}) and not client.msetnx({"two": 3, "three": 3})
-    assert client.get("three") is None
+    assert client.msetnx({tag + "one": 1, tag + "two": 2}) and not client.msetnx({tag + "two": 3, tag + "three": 3})
+    assert client.get(tag + "three") is None
 
 
 def walks(client):
@@ -173,22 +178,21 @@ def caching(running):
 
 def main():
     binary = binary_from_arguments()
-    for cores in core_counts():
-        with server(binary, 64, cores) as running:
-            for protocol in (2, 3):
-                client = redis.Redis(port=running.port, protocol=protocol)
-                client.flushall()
-                strings(client)
-                many(client)
-                transactions(client)
-                walks(client)
-                statistics(client)
-                connections(client, running)
-                beside_memcached(client, running)
-                assert client.info()["redis_version"] and client.dbsize() > 0
-                client.close()
-            caching(running)
-            print(f"redis-py {redis.__version__}: right answers from {cores} cores")
+    for running, name in setups(binary):
+        for protocol in (2, 3):
+            client = redis.Redis(port=running.port, protocol=protocol)
+            client.flushall()
+            strings(client)
+            many(client)
+            transactions(client, running.is_clustered)
+            walks(client)
+            statistics(client)
+            connections(client, running)
+            beside_memcached(client, running)
+            assert client.info()["redis_version"] and client.dbsize() > 0
+            client.close()
+        caching(running)
+        print(f"redis-py {redis.__version__}: right answers from {name}")
 
 
 main()
