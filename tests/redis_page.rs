@@ -32,14 +32,14 @@ fn difference(command: RespCommand) -> &'static str {
         MSet => "Others may see some of the values before the rest.",
         MSetNx => "Not within `MULTI`; in a cluster as `EXEC`.",
         Lcs => {
-            "Values of about 2,000 bytes at most: longer ones would hold up a core. Not within `MULTI`, and not in a cluster."
+            "Values of about 2,000 bytes at most: longer ones would hold up a core. Not within `MULTI`; in a cluster as `EXEC`."
         }
         BitField | BitFieldRo => "At most 2,048 operations at once.",
         Rename | RenameNx | Move => {
             "The value is stored anew before the old one is removed, which needs memory for both. Not \
-             within `MULTI`, and not in a cluster."
+             within `MULTI`; in a cluster as `EXEC`."
         }
-        Copy | BitOp => "Not within `MULTI`, and not in a cluster.",
+        Copy | BitOp => "Not within `MULTI`; in a cluster as `EXEC`.",
         Dump => {
             "A form of our own, which keeps memcached's client flags. Values of 4 MiB at most: their hash \
              is computed at once."
@@ -71,9 +71,7 @@ fn difference(command: RespCommand) -> &'static str {
         BLPop | BRPop | BZPopMin | BZPopMax => {
             "Not within `MULTI`, nor in a cluster. Waits end up to a quarter of a second late."
         }
-        Exec => {
-            "In a cluster transactions need `--replicas 1` and keys of one `{tag}`: [see above](#transactions)."
-        }
+        Exec => "In a cluster transactions need keys of one `{tag}`: [see above](#transactions).",
         Watch => "Compares what is there: a key that came and went again has not changed.",
         Auth | Hello => "Not within `MULTI`. Users are those of `--auth-file`.",
         ClientList | ClientKill => {
@@ -87,7 +85,7 @@ fn difference(command: RespCommand) -> &'static str {
         ClientSetInfo | ClientNoTouch => "Of Redis 7.2.",
         ClientNoEvict => "There is nothing to evict clients for.",
         ClientTracking => {
-            "Without `REDIRECT`: a client has to speak version 3. Not in a cluster yet. Keys have at most \
+            "Without `REDIRECT`: a client has to speak version 3. [In a cluster](cluster.md#client-side-caching) it may be told more. Keys have at most \
              `--tracking-memory`; beyond, clients are told to forget some, as they are at once for keys of \
              more than 512 bytes."
         }
