@@ -51,6 +51,7 @@ mod login;
 mod output;
 mod perform;
 mod prefixes;
+mod progress;
 mod quantum;
 mod serve;
 pub mod store;
@@ -68,6 +69,7 @@ pub use output::BoundedOutput;
 pub use perform::Outcome;
 use perform::{CLUSTERED, STANDALONE};
 pub use prefixes::{PREFIX_DELIMITER, PREFIXES_MAX, PrefixCounters};
+pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
@@ -204,42 +206,6 @@ impl Default for Session {
             quantum: i32::MAX,
         }
     }
-}
-
-/// Why [`Engine::feed`] returned.
-#[derive(Debug)]
-pub enum Stop<'b> {
-    /// All whole requests have been processed; more input may contain more.
-    NeedInput,
-    /// Output, pipeline or another core's inbox is at its limit. Feed the rest again once there is
-    /// room.
-    HeldBack,
-    /// [`Session::quantum`] is used up. Feed the rest again after others had their turn.
-    QuantumUsed,
-    /// [`Engine::room_budget`] is used up before there is room for a long value. Feed the rest
-    /// again in a later turn.
-    MakingRoom,
-    /// [`Outbox::admits_value`] has refused memory for a value of this many bytes. Release some and feed the rest
-    /// again, or call [`Engine::refuse_value`].
-    LacksMemory(usize),
-    /// A command for the node. All earlier requests of the connection have been answered.
-    Admin {
-        /// The command.
-        command: AdminCommand<'b>,
-        /// How to write its answer.
-        reply: Reply<'b>,
-    },
-    /// Close once all answers are sent.
-    Close,
-}
-
-/// The result of [`Engine::feed`].
-#[derive(Debug)]
-pub struct Progress<'b> {
-    /// Consumed bytes of the input.
-    pub consumed: usize,
-    /// Why it stopped.
-    pub stop: Stop<'b>,
 }
 
 /// Requests of this core.

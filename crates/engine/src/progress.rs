@@ -1,0 +1,39 @@
+//! How far the engine got with a connection's input, and why it stopped.
+
+use ringlane_protocol::{AdminCommand, Reply};
+
+/// Why [`Engine::feed`](crate::Engine::feed) returned.
+#[derive(Debug)]
+pub enum Stop<'b> {
+    /// All whole requests have been processed; more input may contain more.
+    NeedInput,
+    /// Output, pipeline or another core's inbox is at its limit. Feed the rest again once there is
+    /// room.
+    HeldBack,
+    /// [`Session::quantum`](crate::Session::quantum) is used up. Feed the rest again after others had their turn.
+    QuantumUsed,
+    /// [`Engine::room_budget`](crate::Engine::room_budget) is used up before there is room for a long value. Feed the rest
+    /// again in a later turn.
+    MakingRoom,
+    /// [`Outbox::admits_value`](crate::Outbox::admits_value) has refused memory for a value of this many bytes. Release some and feed the rest
+    /// again, or call [`Engine::refuse_value`](crate::Engine::refuse_value).
+    LacksMemory(usize),
+    /// A command for the node. All earlier requests of the connection have been answered.
+    Admin {
+        /// The command.
+        command: AdminCommand<'b>,
+        /// How to write its answer.
+        reply: Reply<'b>,
+    },
+    /// Close once all answers are sent.
+    Close,
+}
+
+/// The result of [`Engine::feed`](crate::Engine::feed).
+#[derive(Debug)]
+pub struct Progress<'b> {
+    /// Consumed bytes of the input.
+    pub consumed: usize,
+    /// Why it stopped.
+    pub stop: Stop<'b>,
+}
