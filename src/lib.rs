@@ -7,6 +7,7 @@
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod config;
+pub mod latency;
 pub mod stats;
 pub mod steering;
 

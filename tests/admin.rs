@@ -1,5 +1,7 @@
 //! The admin pages of the real binary: what they say, and how they take bad requests.
 
+#[path = "admin/latency.rs"]
+mod latency;
 mod live;
 
 use std::collections::HashMap;

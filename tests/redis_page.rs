@@ -115,6 +115,9 @@ fn difference(command: RespCommand) -> &'static str {
         AclList => "Without hashes of passwords.",
         AclLog => "`object` is always the command; clients are not described.",
         SlowLogGet | SlowLogLen | SlowLogReset | LatencyLatest | ModuleList => "Always empty.",
+        LatencyHistogram => {
+            "From the arrival of a command to the sending of its answer; see [latency](operating.md#latency)."
+        }
         ConfigGet => "The settings that mean something here.",
         ConfigSet => "The others are fixed when the node starts. `maxclients` can be lowered.",
         Time => "To the millisecond.",

@@ -204,7 +204,7 @@ impl Admin {
         }
         let page = StatsPage::at(request.path());
         if page.is_none() && request.path() != b"/health" {
-            let help = "no such page: use /health, /metrics, /stats or /stats/TOPIC";
+            let help = "no such page: use /health, /metrics, /latency, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
         }
         if !matches!(request.method, Method::Get | Method::Head) {
@@ -269,6 +269,8 @@ enum StatsPage {
     Metrics,
     /// `/stats`
     All,
+    /// `/latency`
+    Latency,
     /// `/stats/cluster` and the like.
     Topic(Topic),
 }
@@ -279,6 +281,7 @@ impl StatsPage {
         match path {
             b"/metrics" => Some(StatsPage::Metrics),
             b"/stats" => Some(StatsPage::All),
+            b"/latency" => Some(StatsPage::Latency),
             b"/stats/" => None,
             b"/stats/general" => Some(StatsPage::Topic(Topic::General)),
             _ => {
@@ -292,7 +295,7 @@ impl StatsPage {
     fn needs(self) -> StatsRequest {
         match self {
             StatsPage::All | StatsPage::Topic(Topic::Connections) => StatsRequest::Connections,
-            StatsPage::Metrics | StatsPage::Topic(_) => StatsRequest::Totals,
+            _ => StatsRequest::Totals,
         }
     }
 
@@ -300,6 +303,7 @@ impl StatsPage {
         let (content_type, body) = match self {
             StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot)),
             StatsPage::All => ("application/json", json::render(snapshot)),
+            StatsPage::Latency => ("application/json", stats::latency::page(snapshot)),
             StatsPage::Topic(topic) => (http::PLAIN_TEXT, stats::lines(topic, snapshot)),
         };
         HttpResponse { status: HttpStatus::Ok, content_type, body }

@@ -1,4 +1,4 @@
-//! The only reader of OS time, once per turn of a core.
+//! The only reader of OS time: when a turn of a core begins, and when its answers leave.
 //!
 //! Instants are Unix milliseconds that advance with the monotonic clock, so that setting the wall
 //! clock back never revives expired items. All cores share one anchor and agree on the time.
@@ -34,7 +34,22 @@ impl Clock {
         Instant::from_millis(unix.as_millis() as u64)
     }
 
+    /// The current time, and [`Clock::micros`] of the same moment.
+    #[inline]
+    pub fn now_with_micros(&self) -> (Instant, u32) {
+        let uptime = self.uptime();
+        let unix = self.unix_at_start + uptime;
+        (Instant::from_millis(unix.as_millis() as u64), uptime.as_micros() as u32)
+    }
+
+    /// Microseconds since the node started, for short spans: they wrap.
+    #[inline]
+    pub fn micros(&self) -> u32 {
+        self.uptime().as_micros() as u32
+    }
+
     /// Time since the node started.
+    #[inline]
     pub fn uptime(&self) -> Duration {
         self.started.elapsed()
     }

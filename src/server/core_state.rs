@@ -25,6 +25,7 @@ use super::outbound::{ConnectionOutbox, Outbound};
 use super::poll_policy::PollPolicy;
 use super::sampler::Sampler;
 use super::transport::Transport;
+use crate::latency::Stopwatch;
 use crate::stats::{ConnectionCounters, ConnectionStats};
 use ringlane_engine::{Engine, Outbox, Progress, Session, Stop};
 use ringlane_protocol::{Context, Limits};
@@ -41,6 +42,7 @@ mod notifications;
 mod stalled;
 mod stats;
 mod strangers;
+mod timing;
 mod transactions;
 mod uploads;
 mod waiting;
@@ -110,6 +112,10 @@ pub(super) struct CoreState {
     later: commands::later::Later,
     /// Measures some of the commands.
     sampler: Sampler,
+    /// Times all calls, from their arrival until their answers leave.
+    stopwatch: Stopwatch,
+    /// When the answers of this turn leave, once the first one does.
+    departure: Option<u32>,
     /// This core's listeners, for `stats conns`.
     pub(super) listening: Vec<ConnectionStats>,
     /// Connections that the turn has to look at.
@@ -167,6 +173,8 @@ impl CoreState {
             #[cfg(test)]
             later: Default::default(),
             sampler: Sampler::default(),
+            stopwatch: Stopwatch::default(),
+            departure: None,
             listening: listings::listening(listeners),
             agenda: Agenda::default(),
             waiting: Waiting::default(),
@@ -218,8 +226,10 @@ impl CoreState {
     }
 
     /// Starts a turn.
-    pub(super) fn begin_turn(&mut self, now: Instant) {
+    pub(super) fn begin_turn(&mut self, (now, micros): (Instant, u32)) {
         self.now = now;
+        self.stopwatch.begin_turn(micros);
+        self.departure = None;
         self.turn_left = TURN_REQUESTS;
         self.engine.room_budget = ROOM_PER_TURN;
         self.waiting.has_backlog = false;
@@ -418,7 +428,8 @@ impl CoreState {
         let Connection { session, out, charge, .. } = connection;
         assert_item_free(&self.engine, session);
         let quantum = session.quantum;
-        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge };
+        let stopwatch = &mut self.stopwatch;
+        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
         let sample = self.sampler.begin(&self.engine.commands, self.now);
         let noted = self.engine.shard.changes_noted();
         let mut fed = self.engine.feed(session, shown, context, out, &mut outbox);
@@ -500,6 +511,7 @@ impl CoreState {
         let core = self.engine.config().core as usize;
         self.node.cores[core].connections.fetch_sub(1, Ordering::Relaxed);
         self.meters.remove(index);
+        self.stopwatch.forget(index);
         self.node.dismiss(connection.listener);
     }
 }

@@ -5,11 +5,12 @@ use super::core_message::{CoreMessage, ReplyTo};
 use super::links::LinkTable;
 use super::mesh::Mesh;
 use super::net_ring::Token;
+use crate::latency::Stopwatch;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_engine::cluster::PeerOutbox;
-use ringlane_engine::{Outbox, Transaction};
+use ringlane_engine::{Outbox, TimedCalls, Transaction};
 use ringlane_protocol::pipeline::Claim;
 use ringlane_types::channel::Publication;
 use ringlane_types::request::{Consistency, Request};
@@ -61,6 +62,7 @@ pub(super) struct ConnectionOutbox<'s, 'w> {
     pub(super) core: u32,
     pub(super) memory: &'s ConnectionMemory,
     pub(super) charge: &'s mut Charge,
+    pub(super) stopwatch: &'s mut Stopwatch,
 }
 
 impl PeerOutbox for ConnectionOutbox<'_, '_> {
@@ -140,5 +142,15 @@ impl Outbox for ConnectionOutbox<'_, '_> {
     #[inline]
     fn restraint(&self) -> u32 {
         self.memory.restraint()
+    }
+
+    #[inline]
+    fn has_clock(&self) -> bool {
+        true
+    }
+
+    #[inline]
+    fn time(&mut self, calls: &TimedCalls<'_>) {
+        self.stopwatch.start(self.token.index, calls);
     }
 }

@@ -1,6 +1,6 @@
 //! A core's loop: one turn after the other, and sleep when idle.
 //!
-//! A turn reads the clock once, handles events of the net ring and messages of other cores, expires
+//! A turn reads the clock, handles events of the net ring and messages of other cores, expires
 //! a bounded number of items, publishes messages to other cores and submits one send per
 //! connection, all with one system call. Polling before sleep must pay off: it halves the latency
 //! of a single connection but only burns CPU with fifty, so a core polls while few connections are
@@ -162,7 +162,7 @@ impl Worker {
     /// Runs a turn. Its kernel operations are queued when it returns, not submitted yet.
     fn turn(&mut self) -> TurnOutcome {
         let core = &mut self.core;
-        core.begin_turn(core.node.clock.now());
+        core.begin_turn(core.node.clock.now_with_micros());
         Rc::get_mut(&mut core.scratch).expect("borrowed within a turn only").reset();
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
         let mut events = mem::take(&mut self.events);
@@ -357,6 +357,7 @@ impl Worker {
             }
             let now = core.now;
             let bytes = self.net.bytes(&buffer);
+            core.time_arrival(token.index);
             let connection = core.connections.at(token.index);
             core.poll_policy.note_arrival(connection, now);
             core.unchecked.note(connection);
@@ -396,6 +397,7 @@ impl Worker {
         match outcome {
             Ok(0) => connection.life.advance(Life::HalfClosed),
             Ok(bytes) => {
+                core.time_arrival(token.index);
                 let connection = core.connections.at(token.index);
                 core.poll_policy.note_arrival(connection, now);
                 core.counters.bytes_read += bytes as u64;

@@ -26,6 +26,7 @@ const SECTIONS: &[(&str, Section)] = &[
     ("CPU", cpu),
     ("Commandstats", commands),
     ("Errorstats", errors),
+    ("Latencystats", latencies),
     ("Cluster", cluster),
     ("Keyspace", keyspace),
 ];
@@ -43,7 +44,7 @@ pub fn render<'n>(names: impl Iterator<Item = &'n [u8]>, snapshot: &Snapshot<'_>
     let mut text = String::new();
     for (name, section) in SECTIONS {
         // As in Redis, the usual ones leave out what is long.
-        let is_usual = *name != "Commandstats";
+        let is_usual = !["Commandstats", "Latencystats"].contains(name);
         if all && (is_usual || everything)
             || names.iter().any(|wanted| wanted.eq_ignore_ascii_case(name.as_bytes()))
         {
@@ -194,6 +195,18 @@ fn commands(snapshot: &Snapshot<'_>, text: &mut String) {
 fn errors(snapshot: &Snapshot<'_>, text: &mut String) {
     for (code, count) in snapshot.commands().errors() {
         let _ = write!(text, "errorstat_{code}:count={count}\r\n");
+    }
+}
+
+fn latencies(snapshot: &Snapshot<'_>, text: &mut String) {
+    for ((protocol, command), times) in super::latency::by_command(snapshot.cores) {
+        if protocol == "redis" {
+            let [p50, p99, p999] = [500, 990, 999].map(|share| times.percentile(share));
+            let _ = write!(
+                text,
+                "latency_percentiles_usec_{command}:p50={p50}.000,p99={p99}.000,p99.9={p999}.000\r\n"
+            );
+        }
     }
 }
 

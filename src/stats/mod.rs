@@ -11,6 +11,7 @@ use std::fmt::{Arguments, Write};
 use std::time::Duration;
 
 use crate::config::Config;
+use crate::latency::LatencyReport;
 use ringlane_cluster::hot_keys::HotKey;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_protocol::command_stats::CommandStats;
@@ -33,6 +34,7 @@ mod hot_keys;
 pub mod info;
 pub mod json;
 mod kind;
+pub mod latency;
 pub mod prometheus;
 mod settings;
 pub mod slot_map;
@@ -98,6 +100,8 @@ pub struct CoreStats {
     pub connections: ConnectionCounters,
     /// Counts of commands.
     pub commands: CommandStats,
+    /// How long they took.
+    pub latency: LatencyReport,
     /// Messages of channels.
     pub messages: MessageCounters,
     /// Connections that have subscribed to channels.
@@ -235,6 +239,8 @@ pub enum Topic {
     Cores,
     /// `commands`: Ringlane's own statistics, per command.
     Commands,
+    /// `latency`: how long calls took, lately and per command.
+    Latency,
     /// `cluster`: members and the traffic between them.
     Cluster,
     /// `hotkeys`: keys that clients of this node ask for very often.
@@ -262,6 +268,7 @@ impl Topic {
             b"conns" => Topic::Connections,
             b"cores" => Topic::Cores,
             b"commands" => Topic::Commands,
+            b"latency" => Topic::Latency,
             b"cluster" => Topic::Cluster,
             b"hotkeys" => Topic::HotKeys,
             b"reset" => Topic::Reset,
@@ -295,6 +302,7 @@ pub fn render(topic: Topic, snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         Topic::Connections => connections::render(snapshot.connections, emit),
         Topic::Cores => cores::render(snapshot, emit),
         Topic::Commands => commands::render(snapshot, emit),
+        Topic::Latency => latency::render(snapshot, emit),
         Topic::Cluster => cluster::render(snapshot, emit),
         Topic::HotKeys => hot_keys::render(snapshot, emit),
         Topic::Reset | Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage => {}

@@ -3,7 +3,7 @@
 //! Node-wide families are sums over the cores; per-core figures are in separate families,
 //! `ringlane_core_*`, so that `sum()` over a family never counts anything twice. Counters take
 //! their names and help texts from the structs that declare them: a new counter appears here
-//! automatically. Refused: latency histograms, since the cores do not measure latency.
+//! automatically.
 
 use std::fmt::{Display, Write};
 
@@ -15,6 +15,7 @@ use ringlane_shard::{ClassStats, Gauges};
 use ringlane_types::key::Database;
 
 mod cluster;
+mod latency;
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -25,6 +26,7 @@ pub fn render(snapshot: &Snapshot<'_>) -> String {
     node(snapshot, &mut page);
     totals(snapshot, &mut page);
     per_command(snapshot, &mut page);
+    latency::render(snapshot, &mut page);
     per_core(snapshot, &mut page);
     per_class(snapshot, &mut page);
     cluster::render(snapshot, &mut page);

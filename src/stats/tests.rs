@@ -344,10 +344,12 @@ fn prometheus_text_is_well_formed() {
                 continue;
             }
             let (sample, value) = line.rsplit_once(' ').expect("a name and a value");
-            assert_eq!(sample.split('{').next(), Some(name), "a sample outside of its family");
+            let suffix = sample.split('{').next().and_then(|whole| whole.strip_prefix(name));
+            let suffixes = if kind == "histogram" { ["_bucket", "_sum", "_count"] } else { [""; 3] };
+            assert!(suffix.is_some_and(|it| suffixes.contains(&it)), "{sample} outside of {name}");
             assert!(series.insert(sample), "{sample} comes twice");
             assert!(value.parse::<f64>().is_ok_and(|value| value >= 0.0), "{line}");
-            assert!(matches!(kind, "counter" | "gauge"), "{kind}");
+            assert!(matches!(kind, "counter" | "gauge" | "histogram"), "{kind}");
         }
         assert!(families.len() > 60 && series.len() > families.len(), "{}", families.len());
     });

@@ -186,6 +186,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         SlowLogGet => &[(FLOOD, "SLOWLOG GET -1")],
         SlowLogLen => &[(FLOOD, "SLOWLOG LEN")],
         SlowLogReset => &[(FLOOD, "SLOWLOG RESET")],
+        LatencyHistogram => &[(FLOOD, "LATENCY HISTOGRAM")],
         LatencyLatest => &[(FLOOD, "LATENCY LATEST")],
         Acl => &[(LONG, "ACL {key}")],
         AclWhoAmI => &[(FLOOD, "ACL WHOAMI")],

@@ -20,7 +20,7 @@ use cluster::PeerOutbox;
 
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::hot_keys::HotKeySettings;
-use ringlane_protocol::command_stats::{CommandStats, Failure};
+use ringlane_protocol::command_stats::{CommandId, CommandStats, Failure};
 use ringlane_protocol::pipeline::{Claim, Order, Pipeline};
 use ringlane_protocol::{AdminCommand, Answer, Context, Decoder, Output, Reply, Step};
 use ringlane_pubsub::{PubSub, SubscriberId};
@@ -56,6 +56,7 @@ mod quantum;
 mod serve;
 pub mod store;
 mod streaming;
+mod timing;
 mod tracking;
 mod transaction;
 
@@ -73,6 +74,7 @@ pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
+pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use transaction::Transaction;
 use transaction::Transactions;
@@ -137,6 +139,16 @@ pub trait Outbox: PeerOutbox {
     fn restraint(&self) -> u32 {
         0
     }
+
+    /// Whether [`Outbox::time`] does anything.
+    #[inline]
+    fn has_clock(&self) -> bool {
+        false
+    }
+
+    /// The connection has made these calls, which end when their answers leave.
+    #[inline]
+    fn time(&mut self, _calls: &TimedCalls<'_>) {}
 }
 
 /// The state of one connection's stream of requests.
@@ -326,7 +338,7 @@ impl Engine {
                 self.adjust(session, &mut batch, &mut beyond, context.now);
                 self.authorize(session, (&mut batch, &mut beyond), context.now, out, outbox);
             }
-            let before = self.shard.work();
+            let (before, timed) = (self.shard.work(), self.before_batch(&batch, outbox));
             // A step other than a request counts as one, whether there is one or not.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
             if self.has_locks() {
@@ -340,6 +352,9 @@ impl Engine {
             taken += WORK_WEIGHT * self.shard.work().wrapping_sub(before);
             session.spend(taken);
             self.asked_keys.note(self.traffic.taken, &batch, context.now);
+            if let Some(timed) = timed {
+                self.tell_batch(timed, &batch, &session.pipeline, outbox);
+            }
             match beyond {
                 None => {}
                 Some(Step::Request { .. }) => unreachable!("requests go into the batch"),
@@ -350,8 +365,11 @@ impl Engine {
                     if let Answer::Bytes(bytes) = answer {
                         session.spend(quantum::of_answer(consumed, bytes.len()));
                         let command = &input[at - consumed..at];
-                        self.commands.answered(&session.decoder, command, bytes);
+                        let called = self.commands.answered(&session.decoder, command, bytes);
                         self.answer(&mut session.pipeline, out, |out| out.bytes(bytes));
+                        if let Some(command) = called {
+                            timing::tell_call(command, b"", &session.pipeline, outbox);
+                        }
                     }
                     if skip > 0 {
                         at += session.drop_body(skip, input.len() - at);
@@ -367,6 +385,7 @@ impl Engine {
                     }
                     at += consumed;
                     self.commands.call(&reply.form);
+                    timing::tell_call(CommandId::of(&reply.form), b"", &session.pipeline, outbox);
                 }
                 Some(Step::Transaction { consumed, command, reply }) => {
                     if !session.pipeline.is_empty() {
@@ -375,6 +394,7 @@ impl Engine {
                     at += consumed;
                     session.spend(quantum::of_input(consumed));
                     self.commands.call(&reply.form);
+                    timing::tell_lone_call(None, &reply, &session.pipeline, outbox);
                     self.begin_transaction(session, command, &reply, context, out, outbox);
                 }
                 Some(Step::Admin { consumed, command, reply }) => {
@@ -383,6 +403,7 @@ impl Engine {
                     }
                     at += consumed;
                     self.commands.call(&reply.form);
+                    timing::tell_lone_call(Some(&command), &reply, &session.pipeline, outbox);
                     if let AdminCommand::SetConsistency(consistency) = command {
                         session.pipeline.consistency = consistency;
                     }
@@ -401,6 +422,8 @@ impl Engine {
                     at += consumed;
                     self.commands.call(&reply.form);
                     self.begin_value(session, &request, &reply, (value_bytes, trailer_bytes));
+                    let command = CommandId::of(&reply.form);
+                    timing::tell_call(command, request.key, &session.pipeline, outbox);
                 }
             }
         }

@@ -100,17 +100,64 @@ fn place(form: &ReplyForm) -> (usize, u8) {
     }
 }
 
+/// Whether a request is a call, and not for a further key of one.
+#[inline]
+pub fn is_call(form: &ReplyForm) -> bool {
+    match form {
+        ReplyForm::Resp(form) => !form.is_further_key(),
+        ReplyForm::Compact(form) => !form.is_further_key(),
+        _ => true,
+    }
+}
+
+/// One command of one protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CommandId(u16);
+
+impl CommandId {
+    /// Every [`CommandId::index`] is below this.
+    pub const COUNT: usize = 256 * PROTOCOLS.len();
+
+    #[inline]
+    fn at((protocol, code): (usize, u8)) -> Self {
+        Self((protocol as u16) << 8 | u16::from(code))
+    }
+
+    /// The command that is answered in this form.
+    #[inline]
+    pub fn of(form: &ReplyForm) -> Self {
+        Self::at(place(form))
+    }
+
+    /// Its place in a table of all commands.
+    #[inline]
+    pub fn index(self) -> usize {
+        self.0.into()
+    }
+
+    /// One of [`PROTOCOLS`].
+    pub fn protocol(self) -> &'static str {
+        PROTOCOLS[self.index() >> 8]
+    }
+
+    /// Its name in the table of its protocol. Quiet forms have that of the command itself.
+    pub fn name(self) -> &'static str {
+        name(self.index() >> 8, self.index() & 0xff).unwrap_or("unknown")
+    }
+}
+
 impl CommandStats {
     /// Counts a call, if it is not for a further key of one.
     #[inline]
     pub fn call(&mut self, form: &ReplyForm) {
         let (protocol, code) = place(form);
-        let is_further = match form {
-            ReplyForm::Resp(form) => form.is_further_key(),
-            ReplyForm::Compact(form) => form.is_further_key(),
-            _ => false,
-        };
-        self.calls[protocol][code as usize] += u64::from(!is_further);
+        self.calls[protocol][code as usize] += u64::from(is_call(form));
+    }
+
+    /// The calls of a command so far.
+    #[inline]
+    pub fn calls(&self, command: CommandId) -> u64 {
+        self.calls.as_flattened()[command.index()]
     }
 
     /// Counts a call and writes its answer, whose only part it is. One choice of the protocol serves both:
@@ -184,9 +231,14 @@ impl CommandStats {
     }
 
     /// Counts what a `decoder` has answered itself to the `command` that begins its input: a call, or a
-    /// command that it refuses.
+    /// command that it refuses. Returns the command if it was a call.
     #[cold]
-    pub fn answered(&mut self, decoder: &Decoder, command: &[u8], answer: &[u8]) {
+    pub fn answered(
+        &mut self,
+        decoder: &Decoder,
+        command: &[u8],
+        answer: &[u8],
+    ) -> Option<CommandId> {
         const MALFORMED: &[u8] = b"CLIENT_ERROR";
         let (place, error) = match decoder {
             Decoder::Resp(decoder) => (
@@ -220,6 +272,7 @@ impl CommandStats {
         if let Some(error) = error {
             self.errors[error_code(error)] += 1;
         }
+        place.filter(|_| error.is_none()).map(CommandId::at)
     }
 
     /// Begins to sample: what is called from now on until [`CommandStats::end_sample`] shares the time

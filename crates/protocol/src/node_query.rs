@@ -30,6 +30,8 @@ pub enum RespQuery<'b> {
     RandomKey(Database),
     /// INFO: the named sections, or the usual ones.
     Info(Arguments<'b>),
+    /// LATENCY HISTOGRAM: of the named commands, or of all.
+    Histograms(Arguments<'b>),
     /// DBSIZE: the number of items in a database.
     ItemCount(Database),
     /// SCAN: some keys of a database.

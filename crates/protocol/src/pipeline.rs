@@ -254,6 +254,18 @@ impl Pipeline {
         self.slots.len()
     }
 
+    /// How many of the requests that it ever held are answered; wraps.
+    #[inline]
+    pub fn answered(&self) -> u32 {
+        self.first
+    }
+
+    /// What [`Pipeline::answered`] will be when all that it holds now are answered.
+    #[inline]
+    pub fn end(&self) -> u32 {
+        self.first.wrapping_add(self.slots.len() as u32)
+    }
+
     /// Bytes held for them.
     #[inline]
     pub fn bytes_held(&self) -> usize {
@@ -293,7 +305,7 @@ impl Pipeline {
     #[inline]
     pub fn reserve_allowed(&mut self, reply: &Reply<'_>, allowed: Allowed, order: Order) -> u32 {
         debug_assert!(reply.key.len() <= u8::MAX as usize, "only memcached's answers repeat keys");
-        let sequence = self.first.wrapping_add(self.slots.len() as u32);
+        let sequence = self.end();
         let begin = self.dropped + self.bytes.len();
         self.bytes.extend_from_slice(reply.key);
         self.bytes.extend_from_slice(reply.tail);

@@ -92,6 +92,8 @@ enum Gather {
     Stats(Topic),
     /// INFO with these sections, in Redis' cluster mode or not.
     Info(Vec<u8>, bool),
+    /// LATENCY HISTOGRAM of the commands with these names.
+    Histograms(Vec<u8>),
     /// DBSIZE.
     ItemCount(Database),
     /// PUBSUB NUMSUB for these names.
@@ -116,7 +118,11 @@ impl Gather {
     fn collects_statistics(&self) -> bool {
         matches!(
             self,
-            Gather::Stats(_) | Gather::Info(..) | Gather::ItemCount(_) | Gather::Crawl { .. }
+            Gather::Stats(_)
+                | Gather::Info(..)
+                | Gather::Histograms(_)
+                | Gather::ItemCount(_)
+                | Gather::Crawl { .. }
         )
     }
 }
@@ -269,6 +275,7 @@ impl CoreState {
                 self.engine.shard.reset_counters();
                 self.engine.pubsub.counters = Default::default();
                 self.engine.commands = CommandStats::default();
+                self.stopwatch.reset();
                 self.poll_policy.longest_turn = Duration::ZERO;
                 if let Some(prefixes) = &mut self.engine.finishing.prefixes {
                     prefixes.clear();
@@ -414,6 +421,10 @@ impl CoreState {
                     let text = crate::stats::info::render(Arguments(&sections), snapshot);
                     DataWriter(&mut answer).bytes(text.as_bytes());
                 });
+                return self.answer_data(token, sequence, &answer);
+            }
+            Gather::Histograms(names) => {
+                let answer = crate::stats::latency::histograms(Arguments(&names), &cores);
                 return self.answer_data(token, sequence, &answer);
             }
             Gather::ItemCount(database) => {

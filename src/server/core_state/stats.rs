@@ -28,6 +28,7 @@ impl CoreState {
             counters: shard.counters().clone(),
             connections: self.counters.clone(),
             commands: self.engine.commands.clone(),
+            latency: self.stopwatch.report(self.now),
             messages: self.engine.pubsub.counters.clone(),
             subscribers: self.engine.pubsub.subscribers() as u64,
             trackers: self.engine.pubsub.trackers() as u64,

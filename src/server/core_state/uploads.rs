@@ -129,7 +129,8 @@ impl CoreState {
         connection.out.ensure_buffer(&mut self.spare_outputs);
         let (token, core) = (connection.token, engine.config().core);
         let Connection { session, out, charge, .. } = connection;
-        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge };
+        let stopwatch = &mut self.stopwatch;
+        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
         engine.refuse_value(session, *now, out, &mut outbox);
         let holding = connection.holding();
         memory.settle(index, &mut connection.charge, holding);

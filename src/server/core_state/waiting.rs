@@ -332,7 +332,8 @@ impl CoreState {
         connection.out.ensure_buffer(&mut self.spare_outputs);
         let (token, core, memory) = (connection.token, self.engine.config().core, &self.memory);
         let Connection { session, out, charge, .. } = connection;
-        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge };
+        let stopwatch = &mut self.stopwatch;
+        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
         let before = self.engine.shard.work();
         let awaited = self.engine.resume(session, self.now, out, &mut outbox);
         let work = self.engine.shard.work().wrapping_sub(before);

@@ -373,7 +373,7 @@ commands! {
     Cluster b"CLUSTER" -2 "", None, Keys::NONE, Each, ABOVE;
     /// Reports slow commands; none are recorded.
     SlowLog b"SLOWLOG" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Reports latency spikes; none are recorded.
+    /// Reports how long commands took.
     Latency b"LATENCY" -2 "", None, Keys::NONE, Each, ABOVE;
     /// Reports loaded modules; there are none.
     Module b"MODULE" -2 "", None, Keys::NONE, Each, ABOVE;
@@ -615,6 +615,8 @@ commands! {
     SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN;
     /// Returns the latency spikes.
     LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN;
+    /// Returns how long commands took, as cumulative histograms.
+    LatencyHistogram "LATENCY|HISTOGRAM" -2 "[COMMAND...]", None, Keys::NONE, ADMIN;
     /// Returns the loaded modules.
     ModuleList "MODULE|LIST" 2 "", None, Keys::NONE, ADMIN;
     /// Returns the user of the connection.

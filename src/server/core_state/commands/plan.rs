@@ -215,6 +215,9 @@ impl CoreState {
                 let gather = Gather::Info(sections.0.to_vec(), redis_cluster);
                 CommandPlan::Ask(gather, &[|| CoreQuery::Stats])
             }
+            RespQuery::Histograms(names) => {
+                CommandPlan::Ask(Gather::Histograms(names.0.to_vec()), &[|| CoreQuery::Stats])
+            }
             RespQuery::Channels(ChannelQuery::Names(kind, pattern)) => {
                 CommandPlan::Walk(Box::new(ChannelsWalk::names(kind, pattern)), 0)
             }

@@ -25,6 +25,7 @@ impl<'b> Invocation<'b, '_> {
                 self.ask(RespQuery::Scan(self.database, scan))
             }
             Info => self.ask(RespQuery::Info(self.few_arguments()?)),
+            LatencyHistogram => self.ask(RespQuery::Histograms(self.few_arguments()?)),
             RandomKey => self.ask(RespQuery::RandomKey(self.database)),
             Wait => {
                 let (replicas, millis) = (integer(self.argument()?)?, integer(self.argument()?)?);

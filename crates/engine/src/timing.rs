@@ -1,0 +1,130 @@
+//! Tells a caller that has a clock which commands a connection has called, so that it can time them.
+//!
+//! It is told once for each command of a batch, not for each request. How often the first command was called
+//! follows from its counter, so the requests of a batch are looked at again only if they differ, and only
+//! until the others are found.
+
+use arrayvec::ArrayVec;
+
+use crate::{Asked, BATCH, Batch, Engine, Outbox};
+use ringlane_protocol::AdminCommand;
+use ringlane_protocol::Reply;
+use ringlane_protocol::command_stats::{CommandId, is_call};
+use ringlane_protocol::pipeline::Pipeline;
+use ringlane_protocol::resp::RespQuery;
+
+/// Calls of one command that a connection has made together.
+#[derive(Clone, Copy, Debug)]
+pub struct TimedCalls<'k> {
+    /// The command.
+    pub command: CommandId,
+    /// How many; 0 for further keys of a call that has been told of, and for what is not to be timed.
+    pub count: u32,
+    /// The first key of the first one; empty if it has none.
+    pub key: &'k [u8],
+    /// They are answered when [`Pipeline::answered`] has reached this.
+    pub end: u32,
+    /// Whether their answers are not written yet.
+    pub are_pending: bool,
+    /// The connection makes no other call until this one is answered, whatever its pipeline says.
+    pub is_lone: bool,
+}
+
+impl<'k> TimedCalls<'k> {
+    /// Calls that are answered with all that is in `pipeline`.
+    #[inline]
+    fn new(command: CommandId, count: u32, key: &'k [u8], pipeline: &Pipeline) -> Self {
+        Self {
+            command,
+            count,
+            key,
+            end: pipeline.end(),
+            are_pending: !pipeline.is_empty(),
+            is_lone: false,
+        }
+    }
+}
+
+/// Tells of one call that is answered with all that is in `pipeline`.
+#[inline]
+pub(super) fn tell_call(
+    command: CommandId,
+    key: &[u8],
+    pipeline: &Pipeline,
+    outbox: &mut impl Outbox,
+) {
+    outbox.time(&TimedCalls::new(command, 1, key, pipeline));
+}
+
+/// Tells of a transaction, or of a `command` for the node, that is about to begin. A blocking command is
+/// meant to wait, so its time says nothing about the node.
+#[inline]
+pub(super) fn tell_lone_call(
+    command: Option<&AdminCommand<'_>>,
+    reply: &Reply<'_>,
+    pipeline: &Pipeline,
+    outbox: &mut impl Outbox,
+) {
+    let count = u32::from(!matches!(command, Some(AdminCommand::Resp(RespQuery::Pop(_)))));
+    let calls = TimedCalls::new(CommandId::of(&reply.form), count, b"", pipeline);
+    outbox.time(&TimedCalls { are_pending: true, is_lone: true, ..calls });
+}
+
+impl Engine {
+    /// The first command of a batch and its calls so far, if the caller times them.
+    #[inline]
+    pub(super) fn before_batch(
+        &self,
+        batch: &Batch<'_>,
+        outbox: &impl Outbox,
+    ) -> Option<(CommandId, u64)> {
+        let first = batch.first().filter(|_| outbox.has_clock())?;
+        let command = CommandId::of(&first.reply.form);
+        Some((command, self.commands.calls(command)))
+    }
+
+    /// Tells of the calls of a batch that has been executed since [`Engine::before_batch`].
+    #[inline]
+    pub(super) fn tell_batch(
+        &self,
+        (command, calls_before): (CommandId, u64),
+        batch: &Batch<'_>,
+        pipeline: &Pipeline,
+        outbox: &mut impl Outbox,
+    ) {
+        let Some(first) = batch.first() else { return };
+        let count = (self.commands.calls(command) - calls_before) as usize;
+        outbox.time(&TimedCalls::new(command, count as u32, first.request.key, pipeline));
+        if count < batch.len() {
+            tell_others(command, batch.len() - count, batch, pipeline, outbox);
+        }
+    }
+}
+
+/// Tells of the commands of a batch other than `first`, which have `left` requests at most.
+#[inline(never)]
+fn tell_others(
+    first: CommandId,
+    mut left: usize,
+    batch: &Batch<'_>,
+    pipeline: &Pipeline,
+    outbox: &mut impl Outbox,
+) {
+    let mut others = ArrayVec::<TimedCalls<'_>, BATCH>::new();
+    for Asked { request, reply, .. } in &batch[1..] {
+        let command = CommandId::of(&reply.form);
+        if command == first {
+            continue;
+        }
+        let count = u32::from(is_call(&reply.form));
+        match others.iter_mut().find(|calls| calls.command == command) {
+            Some(calls) => calls.count += count,
+            None => others.push(TimedCalls::new(command, count, request.key, pipeline)),
+        }
+        left -= 1;
+        if left == 0 {
+            break;
+        }
+    }
+    others.iter().for_each(|calls| outbox.time(calls));
+}

@@ -1,0 +1,206 @@
+//! The calls of a core's connections that are under way, and the times of those that have ended.
+//!
+//! Each connection has a list of open calls, oldest first, that end as its pipeline is answered. So a client
+//! that never stops sending has each batch timed by itself. Times are microseconds that wrap after 71 minutes.
+
+use slab::Slab;
+
+use super::histogram::LatencyHistogram;
+use super::windows::{WINDOWS, Windows};
+use ringlane_engine::TimedCalls;
+use ringlane_protocol::command_stats::CommandId;
+use ringlane_types::time::Instant;
+
+/// Entries for open calls of one connection, and of all. Further calls are counted as untimed.
+const OPEN_OF_ONE_MAX: usize = 128;
+const OPEN_MAX: usize = 16 << 10;
+/// The end of a list: no key of the table.
+const NONE: u16 = u16::MAX;
+const _: () = assert!(OPEN_MAX <= NONE as usize);
+
+/// Times the calls of one core's connections, which it knows by their slots.
+#[derive(Debug)]
+pub struct Stopwatch {
+    /// When this turn began.
+    turn: u32,
+    connections: Vec<TimedConnection>,
+    open: Slab<OpenCalls>,
+    /// For each command its place in `commands`, or [`NONE`].
+    places: Box<[u16; CommandId::COUNT]>,
+    commands: Vec<(CommandId, LatencyHistogram)>,
+    windows: Windows,
+    untimed: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct TimedConnection {
+    /// When its latest bytes arrived.
+    arrived: u32,
+    oldest: u16,
+}
+
+/// Calls of one command that a connection has made in one turn.
+#[derive(Debug)]
+struct OpenCalls {
+    command: CommandId,
+    next: u16,
+    count: u32,
+    /// See [`TimedCalls::end`].
+    end: u32,
+    /// It [is lone](TimedCalls::is_lone), and no other call has followed.
+    is_lone: bool,
+    arrived: u32,
+    /// The beginning of the turn in which they were decoded.
+    begun: u32,
+}
+
+/// The times of one core, or of several.
+#[derive(Clone, Debug, Default)]
+pub struct LatencyReport {
+    /// Of each command that was called, since the statistics were reset.
+    pub commands: Vec<(CommandId, LatencyHistogram)>,
+    /// Of all commands, in each of the [`WINDOWS`].
+    pub windows: [LatencyHistogram; WINDOWS.len()],
+    /// Calls that were not timed because too many were open.
+    pub untimed: u64,
+}
+
+impl Default for Stopwatch {
+    fn default() -> Self {
+        Self {
+            turn: 0,
+            connections: Vec::new(),
+            open: Slab::new(),
+            places: Box::new([NONE; CommandId::COUNT]),
+            commands: Vec::new(),
+            windows: Windows::default(),
+            untimed: 0,
+        }
+    }
+}
+
+impl Stopwatch {
+    /// Begins a turn.
+    #[inline]
+    pub fn begin_turn(&mut self, micros: u32) {
+        self.turn = micros;
+    }
+
+    /// Bytes have arrived for a connection in this turn.
+    #[inline]
+    pub fn arrive(&mut self, slot: u32) {
+        let slot = slot as usize;
+        if slot >= self.connections.len() {
+            self.connections.resize(slot + 1, TimedConnection { arrived: 0, oldest: NONE });
+        }
+        self.connections[slot].arrived = self.turn;
+    }
+
+    /// The bytes that have arrived belong to the value of the store that ends at `end`. Its time begins with
+    /// the last of them: how fast a client sends says nothing about the node.
+    #[cold]
+    pub fn continue_value(&mut self, slot: u32, end: u32) {
+        let mut at = self.connections[slot as usize].oldest;
+        while let Some(open) = self.open.get_mut(at.into()) {
+            if open.end == end {
+                (open.arrived, open.begun) = (self.turn, self.turn);
+            }
+            at = open.next;
+        }
+    }
+
+    /// Begins to time calls of a connection, from when its latest bytes arrived.
+    #[inline]
+    pub fn start(&mut self, slot: u32, calls: &TimedCalls<'_>) {
+        let Some(connection) = self.connections.get_mut(slot as usize) else { return };
+        let (mut last, mut at, mut length) = (NONE, connection.oldest, 0);
+        while let Some(open) = self.open.get_mut(at.into()) {
+            let is_continued = calls.count == 0 && open.next == NONE;
+            let is_same =
+                open.command == calls.command && (open.begun == self.turn || is_continued);
+            open.is_lone = is_same && calls.is_lone;
+            if is_same {
+                open.count += calls.count;
+                open.end = calls.end;
+                return;
+            }
+            (last, at, length) = (at, open.next, length + 1);
+        }
+        if calls.count == 0 || length == OPEN_OF_ONE_MAX || self.open.len() == OPEN_MAX {
+            self.untimed += u64::from(calls.count);
+            return;
+        }
+        let added = self.open.insert(OpenCalls {
+            command: calls.command,
+            next: NONE,
+            count: calls.count,
+            end: calls.end,
+            is_lone: calls.is_lone,
+            arrived: connection.arrived,
+            begun: self.turn,
+        }) as u16;
+        match self.open.get_mut(last.into()) {
+            Some(last) => last.next = added,
+            None => connection.oldest = added,
+        }
+    }
+
+    /// Whether the oldest open calls of a connection are answered, if its pipeline has `answered` so many, and
+    /// it `is_held` by a lone call or not.
+    #[inline]
+    pub fn has_answered(&self, slot: u32, answered: u32, is_held: impl FnOnce() -> bool) -> bool {
+        let connection = self.connections.get(slot as usize);
+        let open = connection.and_then(|connection| self.open.get(connection.oldest.into()));
+        open.is_some_and(|open| {
+            answered.wrapping_sub(open.end) as i32 >= 0 && !(open.is_lone && is_held())
+        })
+    }
+
+    /// Records the oldest open calls of a connection, whose answers leave at `micros`, in the turn of `now`.
+    ///
+    /// # Panics
+    /// If it has none.
+    #[inline]
+    pub fn stop(&mut self, slot: u32, micros: u32, now: Instant) {
+        let connection = &mut self.connections[slot as usize];
+        let open = self.open.remove(connection.oldest.into());
+        connection.oldest = open.next;
+        let total = micros.wrapping_sub(open.arrived);
+        let place = &mut self.places[open.command.index()];
+        if *place == NONE {
+            *place = self.commands.len() as u16;
+            self.commands.push((open.command, LatencyHistogram::default()));
+        }
+        self.commands[usize::from(*place)].1.record(total, open.count);
+        self.windows.advance(now.as_secs());
+        self.windows.current.record(total, open.count);
+    }
+
+    /// Forgets the open calls of a connection that has closed.
+    pub fn forget(&mut self, slot: u32) {
+        let Some(connection) = self.connections.get_mut(slot as usize) else { return };
+        while let Some(open) = self.open.try_remove(connection.oldest.into()) {
+            connection.oldest = open.next;
+        }
+    }
+
+    /// Forgets the calls that have ended.
+    pub fn reset(&mut self) {
+        self.places.fill(NONE);
+        self.commands.clear();
+        self.windows = Windows::default();
+        self.untimed = 0;
+    }
+
+    /// The times of the calls that have ended.
+    pub fn report(&self, now: Instant) -> LatencyReport {
+        LatencyReport {
+            commands: self.commands.clone(),
+            windows: self.windows.sums(now.as_secs()),
+            untimed: self.untimed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

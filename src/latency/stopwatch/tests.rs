@@ -1,0 +1,81 @@
+use super::*;
+use ringlane_protocol::ReplyForm;
+use ringlane_protocol::resp::{RespCommand, RespForm};
+
+const NOW: Instant = Instant::from_millis(1_700_000_000_000);
+
+/// Has connection 0 make `count` calls in a turn that begins at `micros`.
+fn call(watch: &mut Stopwatch, micros: u32, command: RespCommand, count: u32, end: u32) {
+    let is_lone = command == RespCommand::Exec;
+    let command = CommandId::of(&ReplyForm::Resp(RespForm::new(command, false)));
+    watch.begin_turn(micros);
+    watch.arrive(0);
+    watch.start(0, &TimedCalls { command, count, key: b"key", end, are_pending: true, is_lone });
+}
+
+fn send(watch: &mut Stopwatch, micros: u32, answered: u32) {
+    while watch.has_answered(0, answered, || true) {
+        watch.stop(0, micros, NOW);
+    }
+}
+
+/// Name, calls and their time together.
+fn totals(watch: &Stopwatch) -> Vec<(&'static str, u64, u64)> {
+    let commands = watch.report(NOW).commands;
+    commands.iter().map(|(id, times)| (id.name(), times.calls(), times.sum_micros())).collect()
+}
+
+#[test]
+fn each_batch_of_a_client_that_never_pauses_has_its_own_time() {
+    let mut watch = Stopwatch::default();
+    // Both the time and the numbers of the pipeline wrap meanwhile.
+    let at = |number: u32| number.wrapping_sub(150);
+    call(&mut watch, at(0), RespCommand::Get, 1, at(0));
+    for number in (100..=1000).step_by(100) {
+        call(&mut watch, at(number), RespCommand::Get, 1, at(number));
+        send(&mut watch, at(number + 5), at(number - 1));
+    }
+    assert_eq!(totals(&watch), [("GET", 10, 1050)]);
+}
+
+#[test]
+fn calls_of_one_turn_are_one_entry_for_each_command() {
+    let mut watch = Stopwatch::default();
+    for end in 0..1000 {
+        call(&mut watch, 10, RespCommand::Get, 3, end);
+        call(&mut watch, 10, RespCommand::Set, 1, end);
+    }
+    assert_eq!(watch.open.len(), 2);
+    send(&mut watch, 12, 999);
+    assert_eq!(totals(&watch), [("GET", 3000, 6000), ("SET", 1000, 2000)]);
+    assert_eq!(watch.report(NOW).windows.map(|window| window.calls()), [4000; 3]);
+}
+
+#[test]
+fn a_call_ends_with_its_last_key() {
+    let mut watch = Stopwatch::default();
+    call(&mut watch, 0, RespCommand::MGet, 1, 24);
+    call(&mut watch, 50, RespCommand::MGet, 0, 48);
+    send(&mut watch, 60, 24);
+    send(&mut watch, 70, 48);
+    assert_eq!(totals(&watch), [("MGET", 1, 70)]);
+}
+
+#[test]
+fn a_client_that_reads_nothing_takes_few_entries_and_leaves_none() {
+    let mut watch = Stopwatch::default();
+    (0..200).for_each(|turn| call(&mut watch, turn, RespCommand::Get, 1, turn));
+    assert_eq!((watch.open.len(), watch.report(NOW).untimed), (OPEN_OF_ONE_MAX, 72));
+    watch.forget(0);
+    assert!(watch.open.is_empty() && !watch.has_answered(0, 200, || false));
+}
+
+#[test]
+fn a_transaction_is_over_when_the_next_one_begins() {
+    let mut watch = Stopwatch::default();
+    call(&mut watch, 0, RespCommand::Exec, 1, 0);
+    send(&mut watch, 10, 0);
+    call(&mut watch, 20, RespCommand::Exec, 1, 0);
+    send(&mut watch, 30, 0);
+    assert_eq!(totals(&watch), [("EXEC", 1, 30)]);
+}

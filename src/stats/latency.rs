@@ -1,0 +1,120 @@
+//! How long calls took: `stats latency`, the page `/latency`, and LATENCY HISTOGRAM.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+
+use super::{CoreStats, Emit, Snapshot};
+use crate::latency::{LatencyHistogram, WINDOWS};
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+
+/// The times of each command on all cores, by protocol and name in lower case.
+pub(super) fn by_command(
+    cores: &[CoreStats],
+) -> BTreeMap<(&'static str, String), LatencyHistogram> {
+    let mut by_id = BTreeMap::<_, LatencyHistogram>::new();
+    for (command, times) in cores.iter().flat_map(|core| &core.latency.commands) {
+        by_id.entry(command).or_default().add(times);
+    }
+    // Quiet forms have ids of their own.
+    let mut by_name = BTreeMap::<_, LatencyHistogram>::new();
+    for (command, times) in by_id {
+        by_name.entry((command.protocol(), command.name().to_lowercase())).or_default().add(&times);
+    }
+    by_name
+}
+
+/// The name of each window and its times on all cores.
+fn by_window(cores: &[CoreStats]) -> impl Iterator<Item = (&'static str, LatencyHistogram)> {
+    WINDOWS.into_iter().enumerate().map(|(window, (name, _))| {
+        let mut sum = LatencyHistogram::default();
+        cores.iter().for_each(|core| sum.add(&core.latency.windows[window]));
+        (name, sum)
+    })
+}
+
+/// What is shown of a histogram.
+fn figures(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
+    let calls = times.calls();
+    [
+        ("calls", calls),
+        ("mean_us", times.sum_micros() / calls.max(1)),
+        ("p50_us", times.percentile(500).into()),
+        ("p90_us", times.percentile(900).into()),
+        ("p99_us", times.percentile(990).into()),
+        ("p999_us", times.percentile(999).into()),
+        ("max_us", times.max_micros().into()),
+    ]
+}
+
+/// Renders `stats latency`: `WINDOW:FIGURE`, then `PROTOCOL:COMMAND:FIGURE`.
+pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+    for (window, times) in by_window(snapshot.cores) {
+        for (name, value) in figures(&times) {
+            emit(format_args!("{window}:{name}"), format_args!("{value}"));
+        }
+    }
+    for ((protocol, command), times) in by_command(snapshot.cores) {
+        for (name, value) in figures(&times) {
+            emit(format_args!("{protocol}:{command}:{name}"), format_args!("{value}"));
+        }
+    }
+    let untimed = snapshot.sum(|core| core.latency.untimed);
+    emit(format_args!("untimed_calls"), format_args!("{untimed}"));
+}
+
+/// The same as JSON.
+pub fn page(snapshot: &Snapshot<'_>) -> String {
+    let object = |times: &LatencyHistogram| -> Map<String, Value> {
+        figures(times).into_iter().map(|(name, value)| (name.into(), value.into())).collect()
+    };
+    let windows =
+        by_window(snapshot.cores).map(|(name, times)| (name.into(), object(&times).into()));
+    let commands = by_command(snapshot.cores).into_iter().map(|((protocol, command), times)| {
+        let mut fields = object(&times);
+        fields.insert("protocol".into(), protocol.into());
+        fields.insert("command".into(), command.into());
+        fields
+    });
+    let page = json!({
+        "schema": 1,
+        "windows": windows.collect::<Map<String, Value>>(),
+        "commands": commands.collect::<Vec<_>>(),
+        "untimed_calls": snapshot.sum(|core| core.latency.untimed),
+    });
+    format!("{page}\n")
+}
+
+/// The answer to LATENCY HISTOGRAM for Redis' commands with these names, or for all. As in Redis, the name of a
+/// command stands for its subcommands, and the buckets are those powers of two at which the count grows.
+pub fn histograms(names: Arguments<'_>, cores: &[CoreStats]) -> Vec<u8> {
+    let mut commands = by_command(cores);
+    commands.retain(|(protocol, command), _| {
+        let above = command.split('|').next().unwrap_or(command);
+        let is_it = |name: &[u8]| {
+            [command, above].iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+        };
+        *protocol == "redis" && (names.0.is_empty() || { names }.any(is_it))
+    });
+    let mut bytes = Vec::new();
+    let mut answer = DataWriter(&mut bytes);
+    answer.map(commands.len());
+    for ((_, command), times) in commands {
+        let bounds = (0..=u32::BITS).map(|power| 1u64 << power);
+        let mut buckets: Vec<_> = bounds.map(|bound| (bound, times.calls_below(bound))).collect();
+        buckets.dedup_by_key(|(_, calls)| *calls);
+        buckets.retain(|(_, calls)| *calls > 0);
+        answer.bytes(command.as_bytes());
+        answer.map(2);
+        answer.bytes(b"calls");
+        answer.integer(times.calls() as i64);
+        answer.bytes(b"histogram_usec");
+        answer.map(buckets.len());
+        for (bound, calls) in buckets {
+            answer.integer(bound as i64);
+            answer.integer(calls as i64);
+        }
+    }
+    bytes
+}

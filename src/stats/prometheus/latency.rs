@@ -1,0 +1,61 @@
+//! How long calls took, as a histogram with classic buckets.
+//!
+//! Only the most common commands have series of their own. Refused: series for every command, of which one
+//! client that tries them all would leave five thousand; and for those called most, since a counter must not
+//! lose calls to another.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Page, Seconds};
+use crate::latency::LatencyHistogram;
+use crate::stats::Snapshot;
+use crate::stats::kind::Kind;
+use crate::stats::latency::by_command;
+
+const NAME: &str = "ringlane_request_duration_seconds";
+/// The commands that are not counted as `other`.
+const COMMANDS: [&str; 8] = ["get", "gets", "mget", "mg", "set", "ms", "delete", "del"];
+/// The ends of the buckets in microseconds. Buckets of the cores end there too, so the counts are exact.
+const BOUNDS: [u64; 13] =
+    [16, 32, 64, 128, 256, 512, 1024, 2048, 5120, 10_240, 25_600, 102_400, 1_048_576];
+
+/// Renders the histogram, and the calls that it lacks.
+pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
+    let mut series = BTreeMap::<_, LatencyHistogram>::new();
+    for ((protocol, command), times) in by_command(snapshot.cores) {
+        let command = COMMANDS.into_iter().find(|it| *it == command).unwrap_or("other");
+        series.entry((protocol, command)).or_default().add(&times);
+    }
+    let help = "Time from the arrival of a call to the hand-over of its answer to the kernel.";
+    page.line(format_args!("# HELP {NAME} {help}"));
+    page.line(format_args!("# TYPE {NAME} histogram"));
+    for ((protocol, command), times) in series {
+        let labels = format!("protocol=\"{protocol}\",command=\"{command}\"");
+        for bound in BOUNDS {
+            let (seconds, calls) = (bound as f64 / 1e6, times.calls_below(bound));
+            page.line(format_args!("{NAME}_bucket{{{labels},le=\"{seconds}\"}} {calls}"));
+        }
+        let (calls, sum) = (times.calls(), Seconds(Duration::from_micros(times.sum_micros())));
+        page.line(format_args!("{NAME}_bucket{{{labels},le=\"+Inf\"}} {calls}"));
+        page.line(format_args!("{NAME}_sum{{{labels}}} {sum}"));
+        page.line(format_args!("{NAME}_count{{{labels}}} {calls}"));
+    }
+    let help = "Calls that were not timed because too many were under way.";
+    page.single("untimed_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.untimed));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cores_tell_calls_on_both_sides_of_each_bound_apart() {
+        for bound in BOUNDS {
+            let mut times = LatencyHistogram::default();
+            times.record(bound as u32 - 1, 1);
+            times.record(bound as u32, 2);
+            assert_eq!(times.calls_below(bound), 1, "{bound}");
+        }
+    }
+}
