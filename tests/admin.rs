@@ -3,6 +3,8 @@
 #[path = "admin/latency.rs"]
 mod latency;
 mod live;
+#[path = "admin/slow_log.rs"]
+mod slow_log;
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -24,9 +26,14 @@ struct Node {
 
 impl Node {
     fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    fn start_with(flags: &[&str]) -> Self {
         let admin = free_port();
         let address = format!("127.0.0.1:{admin}");
-        let server = Server::start(&["-m", "64", "--cpus", "0,0", "--admin", &address]);
+        let server =
+            Server::start(&[&["-m", "64", "--cpus", "0,0", "--admin", &address], flags].concat());
         Self { server, admin }
     }
 

@@ -114,7 +114,11 @@ fn difference(command: RespCommand) -> &'static str {
         }
         AclList => "Without hashes of passwords.",
         AclLog => "`object` is always the command; clients are not described.",
-        SlowLogGet | SlowLogLen | SlowLogReset | LatencyLatest | ModuleList => "Always empty.",
+        SlowLogGet => {
+            "Of all protocols, with the time that they waited; of the arguments only the first key. See \
+             [the slow log](operating.md#slow-log)."
+        }
+        LatencyLatest | ModuleList => "Always empty.",
         LatencyHistogram => {
             "From the arrival of a command to the sending of its answer; see [latency](operating.md#latency)."
         }

@@ -8,7 +8,7 @@ use ringlane::config::node_address::NodeAddress;
 use ringlane::config::notifications::Notifications;
 use ringlane::config::size::Size;
 use ringlane::config::tls::TlsConfig;
-use ringlane::config::{ClusterConfig, Config, Permissions};
+use ringlane::config::{ClusterConfig, Config, Permissions, SlowLogConfig};
 use ringlane::server::preflight::ranges;
 
 /// The configuration, one newline-terminated line per setting.
@@ -79,8 +79,16 @@ pub fn describe(config: &Config) -> String {
     if let Some(cluster) = &config.cluster {
         describe_cluster(cluster, &mut line);
     }
+    line("slow log", slow_log(config.slow_log));
     line("log", config.log.name().into());
     text
+}
+
+fn slow_log(SlowLogConfig { threshold_micros, entries_max }: SlowLogConfig) -> String {
+    match threshold_micros {
+        ..0 => "off".into(),
+        _ => format!("the last {entries_max} calls of {threshold_micros} µs or more"),
+    }
 }
 
 fn allowed(permissions: Permissions) -> String {

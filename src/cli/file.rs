@@ -143,6 +143,8 @@ mod tests {
             tombstone-memory = "4MiB"
             databases = 4
             log = "warn"
+            slowlog-log-slower-than = -1
+            slowlog-max-len = 16
             verbose = 1
             "#;
 

@@ -7,7 +7,7 @@ use ringlane::config::tls::TlsConfig;
 use ringlane::config::{
     AddressLimits, CONNECTION_MEMORY_BYTES, CONNECTIONS_MAX, CORE_CONNECTION_MEMORY_BYTES,
     CORE_MEMORY_BYTES_MIN, Config, LogLevel, MEMORY_BYTES, PORT, Permissions, Queues,
-    TRACKING_MEMORY_BYTES, UnixSocket, size::Size,
+    SlowLogConfig, TRACKING_MEMORY_BYTES, UnixSocket, size::Size,
 };
 use ringlane::server::host::HostFacts;
 use ringlane::server::preflight;
@@ -71,6 +71,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         tls: tls::resolve(&settings)?,
         admin: settings.admin.map(|address| address.0),
         log: settings.log.map_or(log_level(settings.verbose), |name| name.0),
+        slow_log: slow_log(&settings),
         verbosity: settings.verbose.min(2),
         permissions: permissions(&settings),
         prefix_delimiter: settings.prefix_delimiter.map(|delimiter| delimiter.0),
@@ -251,6 +252,14 @@ fn eviction(settings: &Settings) -> Result<Eviction, CliError> {
         ))),
         _ if none => Ok(Eviction::None),
         policy => Ok(policy.unwrap_or_default()),
+    }
+}
+
+fn slow_log(settings: &Settings) -> SlowLogConfig {
+    let usual = SlowLogConfig::default();
+    SlowLogConfig {
+        threshold_micros: settings.slowlog_log_slower_than.unwrap_or(usual.threshold_micros),
+        entries_max: settings.slowlog_max_len.unwrap_or(usual.entries_max),
     }
 }
 

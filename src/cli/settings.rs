@@ -386,6 +386,12 @@ pub struct Settings {
     #[arg(long, value_name = "LEVEL", help_heading = LOG)]
     #[serde(deserialize_with = "text")]
     pub log: Option<LogName>,
+    /// Calls that take this long enter the slow log; 0 for all, -1 for none [default: 10000]
+    #[arg(long, value_name = "MICROS", allow_negative_numbers = true, help_heading = LOG)]
+    pub slowlog_log_slower_than: Option<i64>,
+    /// Entries of the slow log, at most 1024 [default: 128]
+    #[arg(long, value_name = "COUNT", help_heading = LOG)]
+    pub slowlog_max_len: Option<u32>,
 }
 }
 

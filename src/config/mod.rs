@@ -17,6 +17,7 @@ pub mod listener;
 pub mod node_address;
 pub mod notifications;
 pub mod size;
+mod slow_log;
 pub mod tls;
 
 pub use address_limits::AddressLimits;
@@ -29,6 +30,7 @@ use ringlane_types::key::Database;
 use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
 use size::Size;
+pub use slow_log::SlowLogConfig;
 use tls::TlsConfig;
 
 const KIB: u64 = 1 << 10;
@@ -131,6 +133,8 @@ pub struct Config {
     pub gather: Duration,
     /// Address that serves statistics and health over HTTP.
     pub admin: Option<SocketAddr>,
+    /// Which calls are logged as slow, at first.
+    pub slow_log: SlowLogConfig,
     /// Log level.
     pub log: LogLevel,
     /// memcached's verbosity, 0 to 2, as `stats settings` shows it.
@@ -285,6 +289,7 @@ impl Default for Config {
             busy_poll: Duration::from_micros(50),
             gather: Duration::ZERO,
             admin: None,
+            slow_log: SlowLogConfig::default(),
             log: LogLevel::Info,
             verbosity: 0,
             permissions: Permissions::default(),
@@ -435,6 +440,7 @@ impl Config {
         require(self.idle_timeout != Some(Duration::ZERO), || {
             "an idle timeout of 0 would close every connection at once: omit it for none".into()
         })?;
+        self.slow_log.check()?;
         if let Some(cluster) = &self.cluster {
             self.check_cluster(cluster)?;
         }

@@ -7,9 +7,11 @@
 //! one slow call is what an operator looks for.
 
 mod histogram;
+mod slow_log;
 mod stopwatch;
 mod windows;
 
 pub use histogram::LatencyHistogram;
-pub use stopwatch::{LatencyReport, Stopwatch};
+pub use slow_log::{SlowCalls, SlowEntry, SlowLog};
+pub use stopwatch::{HandOver, LatencyReport, Stopwatch};
 pub use windows::WINDOWS;

@@ -3,9 +3,11 @@
 //! Each connection has a list of open calls, oldest first, that end as its pipeline is answered. So a client
 //! that never stops sending has each batch timed by itself. Times are microseconds that wrap after 71 minutes.
 
+use arrayvec::ArrayVec;
 use slab::Slab;
 
 use super::histogram::LatencyHistogram;
+use super::slow_log::{KEY_BYTES_MAX, SlowCalls};
 use super::windows::{WINDOWS, Windows};
 use ringlane_engine::TimedCalls;
 use ringlane_protocol::command_stats::CommandId;
@@ -30,12 +32,15 @@ pub struct Stopwatch {
     commands: Vec<(CommandId, LatencyHistogram)>,
     windows: Windows,
     untimed: u64,
+    slow: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct TimedConnection {
     /// When its latest bytes arrived.
     arrived: u32,
+    /// How many they were.
+    received_bytes: u32,
     oldest: u16,
 }
 
@@ -52,6 +57,40 @@ struct OpenCalls {
     arrived: u32,
     /// The beginning of the turn in which they were decoded.
     begun: u32,
+    // The rest is for the slow log: by the time that it is known to be wanted, the input is gone.
+    were_pending: bool,
+    received_bytes: u32,
+    key_bytes: u32,
+    key: ArrayVec<u8, KEY_BYTES_MAX>,
+}
+
+impl OpenCalls {
+    /// What is logged of them if their answers leave at `micros`, in a turn that began at `turn`.
+    #[cold]
+    fn as_slow(&self, turn: u32, micros: u32) -> SlowCalls {
+        SlowCalls {
+            command: self.command,
+            count: self.count,
+            key: self.key.clone(),
+            key_bytes: self.key_bytes,
+            received_bytes: self.received_bytes,
+            queued_micros: self.begun.wrapping_sub(self.arrived),
+            waited_micros: turn.wrapping_sub(self.begun),
+            were_pending: self.were_pending,
+            turn_micros: micros.wrapping_sub(turn),
+        }
+    }
+}
+
+/// When the answers of a turn leave.
+#[derive(Clone, Copy, Debug)]
+pub struct HandOver {
+    /// The time in microseconds.
+    pub micros: u32,
+    /// The second of the turn, in Unix time.
+    pub second: u64,
+    /// The least time of a slow call.
+    pub slow_micros: u64,
 }
 
 /// The times of one core, or of several.
@@ -63,6 +102,8 @@ pub struct LatencyReport {
     pub windows: [LatencyHistogram; WINDOWS.len()],
     /// Calls that were not timed because too many were open.
     pub untimed: u64,
+    /// Calls that were slow, whether the slow log has them or not.
+    pub slow: u64,
 }
 
 impl Default for Stopwatch {
@@ -75,6 +116,7 @@ impl Default for Stopwatch {
             commands: Vec::new(),
             windows: Windows::default(),
             untimed: 0,
+            slow: 0,
         }
     }
 }
@@ -88,22 +130,26 @@ impl Stopwatch {
 
     /// Bytes have arrived for a connection in this turn.
     #[inline]
-    pub fn arrive(&mut self, slot: u32) {
+    pub fn arrive(&mut self, slot: u32, bytes: u32) {
         let slot = slot as usize;
         if slot >= self.connections.len() {
-            self.connections.resize(slot + 1, TimedConnection { arrived: 0, oldest: NONE });
+            self.connections
+                .resize(slot + 1, TimedConnection { arrived: 0, received_bytes: 0, oldest: NONE });
         }
-        self.connections[slot].arrived = self.turn;
+        let connection = &mut self.connections[slot];
+        (connection.arrived, connection.received_bytes) = (self.turn, bytes);
     }
 
     /// The bytes that have arrived belong to the value of the store that ends at `end`. Its time begins with
     /// the last of them: how fast a client sends says nothing about the node.
     #[cold]
     pub fn continue_value(&mut self, slot: u32, end: u32) {
-        let mut at = self.connections[slot as usize].oldest;
+        let TimedConnection { oldest: mut at, received_bytes, .. } =
+            self.connections[slot as usize];
         while let Some(open) = self.open.get_mut(at.into()) {
             if open.end == end {
                 (open.arrived, open.begun) = (self.turn, self.turn);
+                open.received_bytes = open.received_bytes.saturating_add(received_bytes);
             }
             at = open.next;
         }
@@ -122,6 +168,7 @@ impl Stopwatch {
             if is_same {
                 open.count += calls.count;
                 open.end = calls.end;
+                open.were_pending |= calls.are_pending;
                 return;
             }
             (last, at, length) = (at, open.next, length + 1);
@@ -138,7 +185,14 @@ impl Stopwatch {
             is_lone: calls.is_lone,
             arrived: connection.arrived,
             begun: self.turn,
-        }) as u16;
+            were_pending: calls.are_pending,
+            received_bytes: connection.received_bytes,
+            key_bytes: calls.key.len() as u32,
+            key: ArrayVec::new(),
+        });
+        let key = &calls.key[..calls.key.len().min(KEY_BYTES_MAX)];
+        self.open[added].key.try_extend_from_slice(key).expect("it is cut to fit");
+        let added = added as u16;
         match self.open.get_mut(last.into()) {
             Some(last) => last.next = added,
             None => connection.oldest = added,
@@ -156,24 +210,31 @@ impl Stopwatch {
         })
     }
 
-    /// Records the oldest open calls of a connection, whose answers leave at `micros`, in the turn of `now`.
+    /// Records the oldest open calls of a connection, whose answers leave. Returns them if they were slow.
     ///
     /// # Panics
     /// If it has none.
     #[inline]
-    pub fn stop(&mut self, slot: u32, micros: u32, now: Instant) {
+    pub fn stop(&mut self, slot: u32, hand_over: HandOver) -> Option<SlowCalls> {
         let connection = &mut self.connections[slot as usize];
-        let open = self.open.remove(connection.oldest.into());
+        let oldest = usize::from(connection.oldest);
+        let open = &self.open[oldest];
         connection.oldest = open.next;
-        let total = micros.wrapping_sub(open.arrived);
+        let total = hand_over.micros.wrapping_sub(open.arrived);
         let place = &mut self.places[open.command.index()];
         if *place == NONE {
             *place = self.commands.len() as u16;
             self.commands.push((open.command, LatencyHistogram::default()));
         }
         self.commands[usize::from(*place)].1.record(total, open.count);
-        self.windows.advance(now.as_secs());
+        self.windows.advance(hand_over.second);
         self.windows.current.record(total, open.count);
+        let slow = (u64::from(total) >= hand_over.slow_micros).then(|| {
+            self.slow += u64::from(open.count);
+            open.as_slow(self.turn, hand_over.micros)
+        });
+        self.open.remove(oldest);
+        slow
     }
 
     /// Forgets the open calls of a connection that has closed.
@@ -189,7 +250,7 @@ impl Stopwatch {
         self.places.fill(NONE);
         self.commands.clear();
         self.windows = Windows::default();
-        self.untimed = 0;
+        (self.untimed, self.slow) = (0, 0);
     }
 
     /// The times of the calls that have ended.
@@ -198,6 +259,7 @@ impl Stopwatch {
             commands: self.commands.clone(),
             windows: self.windows.sums(now.as_secs()),
             untimed: self.untimed,
+            slow: self.slow,
         }
     }
 }

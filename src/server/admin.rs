@@ -204,7 +204,8 @@ impl Admin {
         }
         let page = StatsPage::at(request.path());
         if page.is_none() && request.path() != b"/health" {
-            let help = "no such page: use /health, /metrics, /latency, /stats or /stats/TOPIC";
+            let help =
+                "no such page: use /health, /metrics, /latency, /slowlog, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
         }
         if !matches!(request.method, Method::Get | Method::Head) {
@@ -252,6 +253,7 @@ impl Admin {
             process: &process::stats(node.clock.uptime()),
             config: &node.config,
             knobs: &knobs,
+            slow_log: &node.slow_log(),
             verbosity: node.verbosity(),
             flushed_at: node.flushed_at(),
             certificate_expiry: node.certificate_expiry(),
@@ -271,6 +273,8 @@ enum StatsPage {
     All,
     /// `/latency`
     Latency,
+    /// `/slowlog`
+    SlowLog,
     /// `/stats/cluster` and the like.
     Topic(Topic),
 }
@@ -282,6 +286,7 @@ impl StatsPage {
             b"/metrics" => Some(StatsPage::Metrics),
             b"/stats" => Some(StatsPage::All),
             b"/latency" => Some(StatsPage::Latency),
+            b"/slowlog" => Some(StatsPage::SlowLog),
             b"/stats/" => None,
             b"/stats/general" => Some(StatsPage::Topic(Topic::General)),
             _ => {
@@ -304,6 +309,7 @@ impl StatsPage {
             StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot)),
             StatsPage::All => ("application/json", json::render(snapshot)),
             StatsPage::Latency => ("application/json", stats::latency::page(snapshot)),
+            StatsPage::SlowLog => ("application/json", stats::slow_log::page(snapshot)),
             StatsPage::Topic(topic) => (http::PLAIN_TEXT, stats::lines(topic, snapshot)),
         };
         HttpResponse { status: HttpStatus::Ok, content_type, body }

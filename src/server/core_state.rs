@@ -25,7 +25,7 @@ use super::outbound::{ConnectionOutbox, Outbound};
 use super::poll_policy::PollPolicy;
 use super::sampler::Sampler;
 use super::transport::Transport;
-use crate::latency::Stopwatch;
+use crate::latency::{HandOver, Stopwatch};
 use crate::stats::{ConnectionCounters, ConnectionStats};
 use ringlane_engine::{Engine, Outbox, Progress, Session, Stop};
 use ringlane_protocol::{Context, Limits};
@@ -115,7 +115,9 @@ pub(super) struct CoreState {
     /// Times all calls, from their arrival until their answers leave.
     stopwatch: Stopwatch,
     /// When the answers of this turn leave, once the first one does.
-    departure: Option<u32>,
+    hand_over: Option<HandOver>,
+    /// Entries that this turn has added to the slow log.
+    slow_entries: u32,
     /// This core's listeners, for `stats conns`.
     pub(super) listening: Vec<ConnectionStats>,
     /// Connections that the turn has to look at.
@@ -174,7 +176,8 @@ impl CoreState {
             later: Default::default(),
             sampler: Sampler::default(),
             stopwatch: Stopwatch::default(),
-            departure: None,
+            hand_over: None,
+            slow_entries: 0,
             listening: listings::listening(listeners),
             agenda: Agenda::default(),
             waiting: Waiting::default(),
@@ -229,7 +232,7 @@ impl CoreState {
     pub(super) fn begin_turn(&mut self, (now, micros): (Instant, u32)) {
         self.now = now;
         self.stopwatch.begin_turn(micros);
-        self.departure = None;
+        (self.hand_over, self.slow_entries) = (None, 0);
         self.turn_left = TURN_REQUESTS;
         self.engine.room_budget = ROOM_PER_TURN;
         self.waiting.has_backlog = false;

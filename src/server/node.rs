@@ -16,6 +16,7 @@ use super::doorbell::Doorbell;
 use super::quota::Quotas;
 use super::tls::Tls;
 use crate::config::{Config, ListenerKind, LogLevel};
+use crate::latency::SlowLog;
 use crate::stats::ClusterView;
 use crate::stats::slot_map::SlotMap;
 use ringlane_cluster::identity::Boot;
@@ -55,6 +56,10 @@ pub struct Node {
     /// Counts changes of users and verified passwords.
     user_news: AtomicU64,
     audit: Mutex<AuditLog>,
+    /// Copied when it changes while somebody reads it, so that no core waits for a reader.
+    slow_log: Mutex<Arc<SlowLog>>,
+    /// Its threshold, which every turn reads.
+    slow_micros: AtomicU64,
     /// The members of the cluster, as last published by the control executor.
     members: Mutex<Option<Arc<ClusterView>>>,
     /// What clients of Redis' cluster mode are told of them.
@@ -97,6 +102,8 @@ impl Node {
             verification_wanted: Condvar::new(),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
+            slow_log: Mutex::new(Arc::new(SlowLog::new(config.slow_log))),
+            slow_micros: AtomicU64::new(config.slow_log.least_micros()),
             config,
             boot: Boot(clock.now().as_millis()),
             clock,
@@ -219,6 +226,28 @@ impl Node {
     /// The latest refusals of logins and commands.
     pub(super) fn audit(&self) -> MutexGuard<'_, AuditLog> {
         self.audit.lock().expect("a panic ends the process")
+    }
+
+    /// The slow log as it is now.
+    pub fn slow_log(&self) -> Arc<SlowLog> {
+        self.slow_log.lock().expect("a panic ends the process").clone()
+    }
+
+    /// Changes the slow log or its settings.
+    pub fn change_slow_log(&self, change: impl FnOnce(&mut SlowLog)) {
+        let mut slow_log = self.slow_log.lock().expect("a panic ends the process");
+        change(Arc::make_mut(&mut slow_log));
+        let least = slow_log.config().least_micros();
+        // A store would take the line from all cores for each entry.
+        if least != self.slow_micros() {
+            self.slow_micros.store(least, Ordering::Relaxed);
+        }
+    }
+
+    /// The least time of a slow call now, in microseconds.
+    #[inline]
+    pub fn slow_micros(&self) -> u64 {
+        self.slow_micros.load(Ordering::Relaxed)
     }
 
     /// Logs and audits a login that was refused; `source` is `None` for the unix socket.

@@ -101,7 +101,7 @@ impl Sending {
             if !connection.has_output() {
                 // Allocated for this turn and not needed.
                 core.spare_outputs.extend(spare(&mut connection.out.output.buffer));
-                core.time_answers(index);
+                core.time_answers(index, 0);
             } else if connection.should_defer_send() {
                 core.agenda.deferred.push(index);
             } else if !connection.out.is_sending() {
@@ -119,7 +119,7 @@ impl Sending {
                 } else {
                     self.start_through_layer(core, index, net);
                 }
-                core.time_answers(index);
+                core.time_answers(index, bytes);
             }
             if let Some(output) = given_up {
                 core.release_output(output);

@@ -357,7 +357,7 @@ impl Worker {
             }
             let now = core.now;
             let bytes = self.net.bytes(&buffer);
-            core.time_arrival(token.index);
+            core.time_arrival(token.index, bytes.len());
             let connection = core.connections.at(token.index);
             core.poll_policy.note_arrival(connection, now);
             core.unchecked.note(connection);
@@ -397,7 +397,7 @@ impl Worker {
         match outcome {
             Ok(0) => connection.life.advance(Life::HalfClosed),
             Ok(bytes) => {
-                core.time_arrival(token.index);
+                core.time_arrival(token.index, bytes);
                 let connection = core.connections.at(token.index);
                 core.poll_policy.note_arrival(connection, now);
                 core.counters.bytes_read += bytes as u64;

@@ -58,7 +58,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     }
 }
 
-fn url_encoded(key: &[u8]) -> String {
+pub(super) fn url_encoded(key: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let mut shown = String::with_capacity(key.len());
     for &byte in key {

@@ -11,7 +11,7 @@ use std::fmt::{Arguments, Write};
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::latency::LatencyReport;
+use crate::latency::{LatencyReport, SlowLog};
 use ringlane_cluster::hot_keys::HotKey;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_protocol::command_stats::CommandStats;
@@ -38,6 +38,7 @@ pub mod latency;
 pub mod prometheus;
 mod settings;
 pub mod slot_map;
+pub mod slow_log;
 
 pub use cluster::{ClusterView, GossipBytes, RingNodeView};
 pub use cluster_figures::{CoreClusterStats, LinkCounters};
@@ -174,6 +175,8 @@ pub struct Snapshot<'a> {
     pub config: &'a Config,
     /// Settings changed by clients since.
     pub knobs: &'a MemcachedKnobs,
+    /// The latest slow calls.
+    pub slow_log: &'a SlowLog,
     /// Log verbosity, 0 to 2.
     pub verbosity: u32,
     /// Time of the last flush_all, or zero: items written before it are invalid.
@@ -241,6 +244,8 @@ pub enum Topic {
     Commands,
     /// `latency`: how long calls took, lately and per command.
     Latency,
+    /// `slowlog`: the latest calls that took long.
+    SlowLog,
     /// `cluster`: members and the traffic between them.
     Cluster,
     /// `hotkeys`: keys that clients of this node ask for very often.
@@ -269,6 +274,7 @@ impl Topic {
             b"cores" => Topic::Cores,
             b"commands" => Topic::Commands,
             b"latency" => Topic::Latency,
+            b"slowlog" => Topic::SlowLog,
             b"cluster" => Topic::Cluster,
             b"hotkeys" => Topic::HotKeys,
             b"reset" => Topic::Reset,
@@ -303,6 +309,7 @@ pub fn render(topic: Topic, snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         Topic::Cores => cores::render(snapshot, emit),
         Topic::Commands => commands::render(snapshot, emit),
         Topic::Latency => latency::render(snapshot, emit),
+        Topic::SlowLog => slow_log::render(snapshot, emit),
         Topic::Cluster => cluster::render(snapshot, emit),
         Topic::HotKeys => hot_keys::render(snapshot, emit),
         Topic::Reset | Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage => {}

@@ -76,6 +76,7 @@ fn with_snapshot(change: impl FnOnce(&mut Vec<CoreStats>), look: impl FnOnce(&Sn
         process: &process,
         config: &Config::default(),
         knobs: &MemcachedKnobs::default(),
+        slow_log: &SlowLog::default(),
         verbosity: 1,
         certificate_expiry: None,
         flushed_at: Instant::from_millis(1_699_999_990_000),
@@ -345,7 +346,8 @@ fn prometheus_text_is_well_formed() {
             }
             let (sample, value) = line.rsplit_once(' ').expect("a name and a value");
             let suffix = sample.split('{').next().and_then(|whole| whole.strip_prefix(name));
-            let suffixes = if kind == "histogram" { ["_bucket", "_sum", "_count"] } else { [""; 3] };
+            let suffixes =
+                if kind == "histogram" { ["_bucket", "_sum", "_count"] } else { [""; 3] };
             assert!(suffix.is_some_and(|it| suffixes.contains(&it)), "{sample} outside of {name}");
             assert!(series.insert(sample), "{sample} comes twice");
             assert!(value.parse::<f64>().is_ok_and(|value| value >= 0.0), "{line}");

@@ -98,7 +98,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
         RespQuery::Config(_) | RespQuery::SetConfig(_) => ADMIN,
         RespQuery::Acl(super::resp::AclQuery::WhoAmI) => Categories::SLOW,
         RespQuery::Acl(_) => ADMIN,
-        RespQuery::Histograms(_) => ADMIN,
+        RespQuery::Histograms(_) | RespQuery::SlowLog(_) => ADMIN,
         RespQuery::WriteCopies => Categories::SLOW,
         RespQuery::RandomKey(_) => Categories::KEYSPACE,
         RespQuery::Info(_) => Categories::DANGEROUS,

@@ -32,6 +32,8 @@ pub enum RespQuery<'b> {
     Info(Arguments<'b>),
     /// LATENCY HISTOGRAM: of the named commands, or of all.
     Histograms(Arguments<'b>),
+    /// SLOWLOG: the calls that took long.
+    SlowLog(SlowLogQuery),
     /// DBSIZE: the number of items in a database.
     ItemCount(Database),
     /// SCAN: some keys of a database.
@@ -64,8 +66,23 @@ impl RespQuery<'_> {
                     | Self::SetConfig(_)
                     | Self::Pause(_)
                     | Self::Acl(_)
+                    | Self::SlowLog(SlowLogQuery::Reset)
             )
     }
+}
+
+/// Most entries that a slow log can be told to keep: all of them are written in one turn.
+pub const SLOW_LOG_ENTRIES_MAX: u32 = 1024;
+
+/// A subcommand of SLOWLOG.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlowLogQuery {
+    /// This many of the latest entries.
+    Get(usize),
+    /// The number of entries.
+    Length,
+    /// Forgets them.
+    Reset,
 }
 
 /// A subcommand of ACL.
@@ -98,6 +115,10 @@ pub struct ConfigChange {
     pub idle_timeout_seconds: Option<u32>,
     /// `notify-keyspace-events`
     pub keyspace_events: Option<KeyspaceEvents>,
+    /// `slowlog-log-slower-than`, in microseconds; -1 for no slow log.
+    pub slow_micros: Option<i32>,
+    /// `slowlog-max-len`
+    pub slow_entries_max: Option<u16>,
 }
 
 /// What is done to clients.

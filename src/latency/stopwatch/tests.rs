@@ -9,13 +9,13 @@ fn call(watch: &mut Stopwatch, micros: u32, command: RespCommand, count: u32, en
     let is_lone = command == RespCommand::Exec;
     let command = CommandId::of(&ReplyForm::Resp(RespForm::new(command, false)));
     watch.begin_turn(micros);
-    watch.arrive(0);
+    watch.arrive(0, 20);
     watch.start(0, &TimedCalls { command, count, key: b"key", end, are_pending: true, is_lone });
 }
 
 fn send(watch: &mut Stopwatch, micros: u32, answered: u32) {
     while watch.has_answered(0, answered, || true) {
-        watch.stop(0, micros, NOW);
+        watch.stop(0, HandOver { micros, second: NOW.as_secs(), slow_micros: u64::MAX });
     }
 }
 
@@ -78,4 +78,31 @@ fn a_transaction_is_over_when_the_next_one_begins() {
     call(&mut watch, 20, RespCommand::Exec, 1, 0);
     send(&mut watch, 30, 0);
     assert_eq!(totals(&watch), [("EXEC", 1, 30)]);
+}
+
+#[test]
+fn a_slow_call_tells_where_its_time_went() {
+    let mut watch = Stopwatch::default();
+    let command = CommandId::of(&ReplyForm::Resp(RespForm::new(RespCommand::Get, false)));
+    let calls = TimedCalls {
+        command,
+        count: 2,
+        key: &[b'k'; 70],
+        end: 2,
+        are_pending: true,
+        is_lone: false,
+    };
+    let mut stop = |slow_micros| {
+        watch.begin_turn(100);
+        watch.arrive(0, 180);
+        watch.begin_turn(101);
+        watch.start(0, &calls);
+        watch.begin_turn(121);
+        watch.stop(0, HandOver { micros: 421, second: 0, slow_micros })
+    };
+    assert_eq!(stop(322), None);
+    let slow = stop(321).expect("it took that long");
+    assert_eq!([slow.queued_micros, slow.waited_micros, slow.turn_micros], [1, 20, 300]);
+    assert_eq!((slow.key.len(), slow.key_bytes, slow.received_bytes), (64, 70, 180));
+    assert_eq!(watch.report(NOW).slow, 2);
 }

@@ -32,7 +32,7 @@ use ringlane_types::request::Hit;
 use ringlane_types::time::Instant;
 
 mod channel_queries;
-mod clients;
+pub(super) mod clients;
 mod keys;
 #[cfg(test)]
 pub(super) mod later;
@@ -511,6 +511,7 @@ fn with_snapshot(node: &Node, now: Instant, cores: &[CoreStats], look: impl FnOn
         process: &process::stats(node.clock.uptime()),
         config: &node.config,
         knobs: &knobs,
+        slow_log: &node.slow_log(),
         verbosity: node.verbosity(),
         flushed_at: node.flushed_at(),
         certificate_expiry: node.certificate_expiry(),

@@ -1,30 +1,71 @@
-//! Tells the core's stopwatch when bytes arrive and when answers leave.
+//! Tells the core's stopwatch when bytes arrive and when answers leave, and the node what was slow.
 
 use super::CoreState;
+use super::commands::clients::addresses;
+use crate::latency::{HandOver, SlowCalls, SlowEntry};
 use crate::server::connection::Input;
+use ringlane_protocol::Decoder;
+
+/// Entries that a turn adds to the slow log; further slow calls are only counted. Each takes a lock and two
+/// system calls, and on a core that cannot keep up every call is slow.
+const SLOW_ENTRIES_PER_TURN: u32 = 16;
+/// Bytes of a client's name that an entry keeps.
+const NAME_BYTES_MAX: usize = 64;
 
 impl CoreState {
     /// Bytes have arrived for a connection, and are not processed yet.
     #[inline]
-    pub(in crate::server) fn time_arrival(&mut self, index: u32) {
-        self.stopwatch.arrive(index);
+    pub(in crate::server) fn time_arrival(&mut self, index: u32, bytes: usize) {
+        self.stopwatch.arrive(index, bytes as u32);
         let session = &self.connections.at(index).session;
         if session.is_receiving_value() {
             self.stopwatch.continue_value(index, session.pipeline.end());
         }
     }
 
-    /// All answers that are written for a connection have been handed to the net ring; there may be none,
+    /// All answers that are written for a connection have been handed to the net ring: `sent_bytes`, which is 0
     /// for a client that wants none.
     #[inline]
-    pub(in crate::server) fn time_answers(&mut self, index: u32) {
-        let connection = &*self.connections.at(index);
-        let session = &connection.session;
-        let is_held = || session.has_transaction() || connection.input == Input::AwaitingNode;
-        while self.stopwatch.has_answered(index, session.pipeline.answered(), is_held) {
+    pub(in crate::server) fn time_answers(&mut self, index: u32, sent_bytes: usize) {
+        while let Some(connection) = self.connections.get(index)
+            && self.stopwatch.has_answered(index, connection.session.pipeline.answered(), || {
+                connection.session.has_transaction() || connection.input == Input::AwaitingNode
+            })
+        {
             // One system call submits the sends of a turn, so one reading of the clock serves them all.
-            let micros = *self.departure.get_or_insert_with(|| self.node.clock.micros());
-            self.stopwatch.stop(index, micros, self.now);
+            let hand_over = *self.hand_over.get_or_insert_with(|| HandOver {
+                micros: self.node.clock.micros(),
+                second: self.now.as_secs(),
+                slow_micros: self.node.slow_micros(),
+            });
+            if let Some(calls) = self.stopwatch.stop(index, hand_over) {
+                self.log_slow(index, calls, sent_bytes);
+            }
         }
+    }
+
+    #[cold]
+    fn log_slow(&mut self, index: u32, mut calls: SlowCalls, sent_bytes: usize) {
+        let connection = self.connections.at(index);
+        // Whoever has not logged in must not push out the entries of those who have.
+        if self.slow_entries == SLOW_ENTRIES_PER_TURN || connection.is_stranger() {
+            return;
+        }
+        self.slow_entries += 1;
+        if !self.node.config.permissions.dump {
+            calls.key.clear();
+            calls.key_bytes = 0;
+        }
+        let client_name = match &connection.session.decoder {
+            Decoder::Resp(decoder) => {
+                let name = &decoder.about().name;
+                String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]).into_owned()
+            }
+            _ => String::new(),
+        };
+        let [client, _] = addresses(connection);
+        let (core, sent_bytes) = (self.engine.config().core, sent_bytes as u64);
+        let entry = SlowEntry { calls, at: self.now, core, client, client_name, sent_bytes };
+        self.node.change_slow_log(|slow_log| slow_log.add(entry));
     }
 }

@@ -20,7 +20,7 @@ const COMMANDS: [&str; 8] = ["get", "gets", "mget", "mg", "set", "ms", "delete",
 const BOUNDS: [u64; 13] =
     [16, 32, 64, 128, 256, 512, 1024, 2048, 5120, 10_240, 25_600, 102_400, 1_048_576];
 
-/// Renders the histogram, and the calls that it lacks.
+/// Renders the histogram, the calls that it lacks, and those that were slow.
 pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     let mut series = BTreeMap::<_, LatencyHistogram>::new();
     for ((protocol, command), times) in by_command(snapshot.cores) {
@@ -43,6 +43,8 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     }
     let help = "Calls that were not timed because too many were under way.";
     page.single("untimed_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.untimed));
+    let help = "Calls that took as long as the threshold of the slow log, or longer.";
+    page.single("slow_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.slow));
 }
 
 #[cfg(test)]

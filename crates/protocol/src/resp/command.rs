@@ -371,7 +371,7 @@ commands! {
     Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE;
     /// Describes the cluster to clients that choose nodes themselves.
     Cluster b"CLUSTER" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Reports slow commands; none are recorded.
+    /// Reports slow commands.
     SlowLog b"SLOWLOG" -2 "", None, Keys::NONE, Each, ABOVE;
     /// Reports how long commands took.
     Latency b"LATENCY" -2 "", None, Keys::NONE, Each, ABOVE;
@@ -604,7 +604,7 @@ commands! {
     /// Returns settings.
     ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN;
     /// Changes settings, all or none.
-    ConfigSet "CONFIG|SET" -4 "maxmemory|maxclients|timeout|notify-keyspace-events VALUE...", None, Keys::NONE, ADMIN;
+    ConfigSet "CONFIG|SET" -4 "maxmemory|maxclients|timeout|notify-keyspace-events|slowlog-log-slower-than|slowlog-max-len VALUE...", None, Keys::NONE, ADMIN;
     /// Resets the statistics.
     ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN;
     /// Returns the slow commands.

@@ -23,7 +23,8 @@ mod tests;
 mod transfer;
 
 pub use crate::node_query::{
-    AclQuery, ChannelQuery, ClientAction, ClusterQuery, ConfigChange, PopQuery, RespQuery, Scan,
+    AclQuery, ChannelQuery, ClientAction, ClusterQuery, ConfigChange, PopQuery, RespQuery,
+    SLOW_LOG_ENTRIES_MAX, Scan, SlowLogQuery,
 };
 pub use channels::{
     ChannelCommand, Tracking, TrackingMode, encode_confirmation, encode_push, encode_receivers,

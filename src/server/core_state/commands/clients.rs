@@ -183,7 +183,7 @@ impl CoreState {
 }
 
 /// The address of the client, and the one to which it has connected, as Redis writes them.
-fn addresses(connection: &Connection) -> [String; 2] {
+pub(in crate::server::core_state) fn addresses(connection: &Connection) -> [String; 2] {
     let socket = socket2::SockRef::from(connection.socket());
     let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
     let local = socket.local_addr().ok();

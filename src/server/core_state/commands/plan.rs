@@ -9,6 +9,7 @@ use super::clients::ClientsWalk;
 use super::keys::{KeysWalk, RandomKeyWalk};
 use super::resp_queries;
 use super::walks::Walk;
+use crate::config::SlowLogConfig;
 use crate::server::core_message::{CoreQuery, ItemsQuery};
 use crate::server::core_state::CoreState;
 use crate::server::tls::Reload;
@@ -167,6 +168,15 @@ impl CoreState {
         CommandPlan::Pop(function, keys, until)
     }
 
+    fn plan_swap(&self, databases: [Database; 2]) -> CommandPlan {
+        if self.engine.coordinator().is_none() {
+            return CommandPlan::Swap(databases);
+        }
+        let mut answer = Vec::new();
+        DataWriter(&mut answer).error("ERR SWAPDB needs a standalone node");
+        CommandPlan::Data(answer)
+    }
+
     /// Plans a query of Redis' protocol by the connection in slot `index`.
     pub(super) fn plan_query(
         &mut self,
@@ -201,14 +211,10 @@ impl CoreState {
             }
             RespQuery::SetConfig(change) => self.plan_change(change),
             RespQuery::Pop(query) => self.plan_pop(&query),
-            RespQuery::SwapDatabases(databases) => match self.engine.coordinator() {
-                None => CommandPlan::Swap(databases),
-                Some(_) => {
-                    let mut answer = Vec::new();
-                    DataWriter(&mut answer).error("ERR SWAPDB needs a standalone node");
-                    CommandPlan::Data(answer)
-                }
-            },
+            RespQuery::SwapDatabases(databases) => self.plan_swap(databases),
+            RespQuery::SlowLog(query) => {
+                CommandPlan::Data(resp_queries::answer_slow_log(&self.node, query))
+            }
             RespQuery::Acl(query) => self.plan_acl(query, index),
             RespQuery::WriteCopies => self.tell_copies(),
             RespQuery::Info(sections) => {
@@ -288,6 +294,13 @@ impl CoreState {
         if let Some(events) = change.keyspace_events {
             self.node.set_keyspace_events(events);
         }
+        self.node.change_slow_log(|slow_log| {
+            let old = slow_log.config();
+            slow_log.configure(SlowLogConfig {
+                threshold_micros: change.slow_micros.map_or(old.threshold_micros, i64::from),
+                entries_max: change.slow_entries_max.map_or(old.entries_max, u32::from),
+            });
+        });
         AdminAnswer::Done
     }
 

@@ -1,9 +1,12 @@
 //! Commands of Redis' protocol about the node and the connection that are answered with data.
 
+use crate::latency::SlowLog;
 use crate::server::core_message::ReplyTo;
 use crate::server::net_ring::Token;
 use crate::server::node::Node;
 use crate::stats::info::{REDIS_VERSION, eviction_name, mode_name};
+use crate::stats::slow_log;
+use ringlane_protocol::resp::SlowLogQuery;
 use ringlane_ring::slot_of;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
@@ -56,10 +59,26 @@ pub(super) fn answer_hello(
     bytes
 }
 
+/// SLOWLOG.
+pub(super) fn answer_slow_log(node: &Node, query: SlowLogQuery) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut answer = DataWriter(&mut bytes);
+    match query {
+        SlowLogQuery::Get(count) => slow_log::write_entries(&node.slow_log(), count, &mut answer),
+        SlowLogQuery::Length => answer.integer(node.slow_log().entries().len() as i64),
+        SlowLogQuery::Reset => {
+            node.change_slow_log(SlowLog::clear);
+            answer.word("OK");
+        }
+    }
+    bytes
+}
+
 /// CONFIG GET: what Redis has too and is true here.
 pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let config = &node.config;
     let memory_bytes = node.knobs().memory_bytes.unwrap_or(config.memory_bytes);
+    let slow_log = node.slow_log().config();
     let settings = [
         ("appendonly", "no".to_owned()),
         (
@@ -74,7 +93,8 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ("notify-keyspace-events", node.keyspace_events().to_string()),
         ("port", config.port.to_string()),
         ("save", String::new()),
-        ("slowlog-log-slower-than", "-1".to_owned()),
+        ("slowlog-log-slower-than", slow_log.threshold_micros.to_string()),
+        ("slowlog-max-len", slow_log.entries_max.to_string()),
         ("timeout", node.idle_timeout().map_or(0, |timeout| timeout.as_secs()).to_string()),
     ];
     // They were checked when they were read.

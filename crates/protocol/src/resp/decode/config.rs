@@ -1,7 +1,7 @@
 //! CONFIG SET: the settings that can change while the node runs.
 
-use crate::resp::ConfigChange;
 use crate::resp::options::{Refusal, SYNTAX, shown};
+use crate::resp::{ConfigChange, SLOW_LOG_ENTRIES_MAX};
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::key_event::KeyspaceEvents;
 
@@ -15,9 +15,9 @@ pub(super) fn read_change(mut arguments: Arguments<'_>) -> Result<ConfigChange, 
             let failed = "ERR CONFIG SET failed (possibly related to argument";
             Refusal::Owned(format!("{failed} '{name}') - {why}"))
         };
-        let number = |least: u32, most: u32| match integer(value).map(u32::try_from) {
+        let number = |least: i64, most: i64| match integer(value) {
             None => Err(refused("argument couldn't be parsed into an integer")),
-            Some(Ok(number)) if (least..=most).contains(&number) => Ok(number),
+            Some(number) if (least..=most).contains(&number) => Ok(number),
             Some(_) => {
                 Err(refused(&format!("argument must be between {least} and {most} inclusive")))
             }
@@ -28,13 +28,22 @@ pub(super) fn read_change(mut arguments: Arguments<'_>) -> Result<ConfigChange, 
                 let bytes = bytes.ok_or_else(|| refused("argument must be a memory value"))?;
                 change.memory_bytes.replace(bytes).is_some()
             }
-            b"maxclients" => change.connections_max.replace(number(1, u32::MAX)?).is_some(),
+            b"maxclients" => {
+                change.connections_max.replace(number(1, u32::MAX.into())? as u32).is_some()
+            }
             b"timeout" => {
-                change.idle_timeout_seconds.replace(number(0, i32::MAX as u32)?).is_some()
+                change.idle_timeout_seconds.replace(number(0, i32::MAX.into())? as u32).is_some()
             }
             b"notify-keyspace-events" => {
                 let events = String::from_utf8_lossy(value).parse::<KeyspaceEvents>();
                 change.keyspace_events.replace(events.map_err(refused)?).is_some()
+            }
+            b"slowlog-log-slower-than" => {
+                change.slow_micros.replace(number(-1, i32::MAX.into())? as i32).is_some()
+            }
+            b"slowlog-max-len" => {
+                let entries = number(0, SLOW_LOG_ENTRIES_MAX.into())?;
+                change.slow_entries_max.replace(entries as u16).is_some()
             }
             _ => return Err(refused("can't set immutable config")),
         };

@@ -4,7 +4,7 @@ use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, config, is_key};
 use crate::AdminCommand;
 use crate::resp::options::{Refusal, SYNTAX, integer};
-use crate::resp::{PopQuery, RespCommand, RespQuery, Scan};
+use crate::resp::{PopQuery, RespCommand, RespQuery, Scan, SlowLogQuery};
 use ringlane_types::ValueType;
 use ringlane_types::call::{self, Arguments, Function};
 use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern};
@@ -40,9 +40,10 @@ impl<'b> Invocation<'b, '_> {
                 answer.integer(0);
                 answer.list(0);
             }),
-            SlowLogGet | LatencyLatest | ModuleList => self.data(|answer| answer.list(0)),
-            SlowLogLen => self.data(|answer| answer.integer(0)),
-            SlowLogReset => self.word("OK"),
+            LatencyLatest | ModuleList => self.data(|answer| answer.list(0)),
+            SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
+            SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
+            SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),
             ConfigSet => self.ask(RespQuery::SetConfig(config::read_change(self.arguments)?)),
             ConfigResetStat => self.admin(AdminCommand::Stats { argument: b"reset" }),
             ConfigGet => {
@@ -121,6 +122,22 @@ impl<'b> Invocation<'b, '_> {
         });
         first.zip(second).map(Into::into).ok_or("ERR DB index is out of range".into())
     }
+}
+
+/// `[count]`, of SLOWLOG GET.
+fn read_slow_count(mut words: Arguments<'_>) -> Result<SlowLogQuery, Refusal> {
+    /// As in Redis.
+    const COUNT: i64 = 10;
+    let count = words.next().map_or(Some(COUNT), call::integer);
+    if words.next().is_some() {
+        return Err(
+            "ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP."
+                .into(),
+        );
+    }
+    let count = count.filter(|count| *count >= -1);
+    let count = count.ok_or("ERR count should be greater than or equal to -1")?;
+    Ok(SlowLogQuery::Get(usize::try_from(count).unwrap_or(usize::MAX)))
 }
 
 /// A pattern that much may be compared with.
