@@ -85,11 +85,13 @@ fn difference(command: RespCommand) -> &'static str {
         ClientSetInfo | ClientNoTouch => "Of Redis 7.2.",
         ClientNoEvict => "There is nothing to evict clients for.",
         ClientTracking => {
-            "Without `REDIRECT`: a client has to speak version 3. [In a cluster](cluster.md#client-side-caching) it may be told more. Keys have at most \
+            "`REDIRECT` names a connection of the same user and node. [In a cluster](cluster.md#client-side-caching) it may be told more. Keys have at most \
              `--tracking-memory`; beyond, clients are told to forget some, as they are at once for keys of \
              more than 512 bytes."
         }
-        ReadOnly | ReadWrite => "Accepted on any node; Redis refuses them without a cluster.",
+        ReadOnly | ReadWrite | Asking => {
+            "Accepted on any node; Redis refuses them without a cluster."
+        }
         CommandInfo | CommandDocs => {
             "Without tips, key specifications and descriptions of arguments."
         }
@@ -147,7 +149,7 @@ const MISSING: &[(&str, &str)] = &[
     ("Nothing is written to disk", "BGREWRITEAOF BGSAVE LASTSAVE SAVE"),
     (
         "Nodes have a protocol of their own, and any node answers for any key",
-        "ASKING FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",
+        "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",
     ),
     ("Signals end a node", "SHUTDOWN"),
     ("Requests are not copied to anybody, and there is nothing to debug", "DEBUG LOLWUT MONITOR"),

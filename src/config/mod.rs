@@ -330,6 +330,11 @@ impl Config {
         self.cpus.len()
     }
 
+    /// The zone of the node, if it has one.
+    pub fn zone(&self) -> Option<&str> {
+        self.cluster.as_ref().map(|cluster| &cluster.zone[..]).filter(|zone| !zone.is_empty())
+    }
+
     /// The settings of each core's shard: an equal part of the memory.
     pub fn shard(&self) -> ShardConfig {
         ShardConfig {

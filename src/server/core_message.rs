@@ -74,6 +74,15 @@ pub enum CoreMessage {
     Changes(ChangedKeys),
     /// Everything was flushed on all cores: clients that keep values are told so.
     Flushed,
+    /// What a client that keeps values has another connection be told.
+    Redirected {
+        /// Its id, unless it need not hear that the other one has left.
+        from: Option<i64>,
+        /// The other one.
+        to: Recipient,
+        /// What that is told.
+        pushes: Vec<Arc<[u8]>>,
+    },
     /// About clients that wait for an element.
     Wait(WaitMessage),
     /// What the control executor tells a core about the cluster.
@@ -180,6 +189,19 @@ pub enum CoreQuery {
     Subscribers(ChannelKind, Vec<u8>),
     /// Describe or close some of its connections.
     Clients(ClientsQuery),
+    /// Whether this is one of its connections.
+    HasClient(Recipient),
+    /// End the wait of the connection with this id, with an error or not.
+    Unblock(i64, bool),
+}
+
+/// A connection, as long as it has a certain user.
+#[derive(Clone, Debug)]
+pub struct Recipient {
+    /// What CLIENT ID says of it.
+    pub id: i64,
+    /// The name of the user; `None` on a node without users.
+    pub user: Option<Arc<[u8]>>,
 }
 
 /// Which connections to describe or close.
@@ -310,6 +332,8 @@ pub enum CoreReply {
     Prefixes(Box<PrefixCounters>),
     /// Whether it accepts the memory limit.
     MemoryLimit(bool),
+    /// Whether it has the connection that was asked about.
+    Found(bool),
     /// Whether a page moves.
     Reassigned(ReassignOutcome),
     /// The number of its subscribers to each name.

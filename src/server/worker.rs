@@ -485,7 +485,7 @@ impl Worker {
                 let cluster = self.cluster.as_mut().expect("only clusters have commands");
                 cluster.accept(command);
             }
-            message => self.core.take_publications(from, message),
+            message => self.core.take_publications(from, message, &mut self.mesh),
         }
     }
 

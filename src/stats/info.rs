@@ -84,6 +84,7 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
         uptime_in_seconds = uptime,
         uptime_in_days = uptime / 86_400,
         io_threads_active = snapshot.cores.len(),
+        availability_zone = snapshot.config.zone().unwrap_or_default(),
     }
 }
 

@@ -3,7 +3,7 @@
 import time
 
 from harness import binary_from_arguments, require
-from nodes import setups
+from nodes import setups, until
 
 redis, pymemcache, cache = require("redis", "pymemcache.client.base", "redis.cache")
 
@@ -176,6 +176,59 @@ def caching(running):
     keeper.close()
 
 
+def connection_of(running, protocol):
+    connection = redis.Connection(port=running.port, protocol=protocol, socket_timeout=20)
+    connection.send_command("CLIENT", "ID")
+    return connection, connection.read_response()
+
+
+def redirected(running):
+    """Connections of all cores are told of what another one has read, in either version."""
+    writer = redis.Redis(port=running.port)
+    reader, _ = connection_of(running, 2)
+
+    def ask(*words):
+        reader.send_command(*words)
+        return reader.read_response()
+
+    # All at once, so that they are spread over the cores.
+    for protocol, (told, number) in [(it, connection_of(running, it)) for it in (2, 2, 3, 3)]:
+        head = [b"message", b"__redis__:invalidate"] if protocol == 2 else [b"invalidate"]
+        if protocol == 2:
+            told.send_command("SUBSCRIBE", "__redis__:invalidate")
+            told.read_response()
+        else:
+            told._parser.set_invalidation_push_handler(lambda push: push)
+        assert ask("CLIENT", "TRACKING", "ON", "REDIRECT", number) == b"OK"
+        assert ask("CLIENT", "GETREDIR") == number and ask("GET", "read") is None
+        writer.set("read", "now")
+        assert told.read_response(push_request=True) == [*head, [b"read"]]
+        writer.flushall()
+        assert told.read_response(push_request=True) == [*head, None]
+        assert ask("CLIENT", "TRACKING", "OFF") == b"OK"
+        # Nodes of a cluster may tell of a flush more than once.
+        assert writer.client_kill_filter(_id=number) == 1
+    for gone in (number + (1 << 50), 0, -5, 255):
+        try:
+            ask("CLIENT", "TRACKING", "ON", "REDIRECT", gone)
+            raise SystemExit(f"redirected to {gone}, which is nobody")
+        except redis.ResponseError as error:
+            assert "does not exist" in str(error)
+
+
+def unblocked(running):
+    """Whoever waits is ended by a client of any core, as if by its timeout or with an error."""
+    client = redis.Redis(port=running.port)
+    for is_error, (waiting, number) in [(it % 2, connection_of(running, 2)) for it in range(4)]:
+        assert client.client_unblock(number) is False
+        waiting.send_command("BLPOP", "nothing", 0)
+        until(lambda: client.client_unblock(number, error=bool(is_error)), 20, "a client that waits")
+        try:
+            assert waiting.read_response() is None and not is_error
+        except redis.ResponseError as error:
+            assert is_error and str(error).startswith("UNBLOCKED")
+
+
 def main():
     binary = binary_from_arguments()
     for running, name in setups(binary):
@@ -192,6 +245,9 @@ def main():
             assert client.info()["redis_version"] and client.dbsize() > 0
             client.close()
         caching(running)
+        redirected(running)
+        if not running.is_clustered:
+            unblocked(running)
         print(f"redis-py {redis.__version__}: right answers from {name}")
 
 

@@ -31,6 +31,15 @@ fn replicas_are_in_different_zones_and_reads_stay_in_their_own() {
     let Some(cluster) = Cluster::of(nodes) else { return };
     let east = &cluster.nodes[0];
     assert_eq!(shown(east, &["status"]).lines().filter(|line| line.ends_with(" west")).count(), 2);
+    let mut redis = east.client();
+    redis.send(
+        &[&["HELLO"][..], &["INFO", "server"], &["QUIT"]].map(crate::live::resp::command).concat(),
+    );
+    let told = String::from_utf8(redis.rest()).expect("text");
+    assert!(
+        told.contains("availability_zone\r\n$4\r\neast") && told.contains("zone:east"),
+        "{told}"
+    );
     let placed: Vec<_> = (0..20).map(|key| (key, replicas(east, &key.to_string()))).collect();
     assert!(placed.iter().all(|(_, nodes)| nodes[0][..1] != nodes[1][..1]), "{placed:?}");
     let (key, _) = placed.iter().find(|(_, nodes)| nodes[1] == "e1").expect("a quarter of them");

@@ -66,6 +66,7 @@ use ringlane_types::time::Instant;
 
 mod anti_entropy;
 mod attempts;
+mod client_ref;
 mod completion;
 mod congested;
 mod duties;
@@ -104,6 +105,7 @@ mod writing;
 
 use anti_entropy::AntiEntropy;
 use attempts::Attempts;
+pub use client_ref::ClientRef;
 use congested::{RoomQueues, Sent};
 use duties::Duties;
 use grants::Grants;
@@ -128,27 +130,6 @@ pub const CHECK_EVERY: Duration = Duration::from_millis(50);
 const HISTORY_MAX: usize = 16;
 
 const _: () = assert!(HISTORY_MAX >= 2, "what a view assigns is known from the one before");
-
-/// Where a client's request came from, to route the answer. Opaque to the coordinator.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClientRef {
-    /// The core that has the connection.
-    pub core: u32,
-    /// The connection.
-    pub connection: u32,
-    /// Tells it apart from earlier connections of this number.
-    pub generation: u32,
-    /// The request's place in its pipeline.
-    pub sequence: u32,
-}
-
-impl ClientRef {
-    /// The number of the connection: unique on its node, never 0.
-    pub fn number(&self) -> u64 {
-        let connection = u64::from(self.generation) << 32 | u64::from(self.connection);
-        (connection << 8 & i64::MAX as u64 | u64::from(self.core & 0xff)) + 1
-    }
-}
 
 /// What the coordinator needs done outside.
 pub trait Effects {

@@ -94,7 +94,10 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
 fn needed_for(query: &RespQuery<'_>) -> Categories {
     match query {
         RespQuery::Hello | RespQuery::ClientId | RespQuery::ClientInfo => Categories::CONNECTION,
-        RespQuery::Clients(..) | RespQuery::Pause(_) => ADMIN.and(Categories::CONNECTION),
+        RespQuery::Redirect(_) => Categories::CONNECTION,
+        RespQuery::Clients(..) | RespQuery::Pause(_) | RespQuery::Unblock { .. } => {
+            ADMIN.and(Categories::CONNECTION)
+        }
         RespQuery::Config(_) | RespQuery::SetConfig(_) => ADMIN,
         RespQuery::Acl(super::resp::AclQuery::WhoAmI) => Categories::SLOW,
         RespQuery::Acl(_) => ADMIN,

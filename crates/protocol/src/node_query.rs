@@ -20,6 +20,15 @@ pub enum RespQuery<'b> {
     Clients(ClientAction, Arguments<'b>),
     /// CLIENT PAUSE: the requests of all clients wait for this many milliseconds. CLIENT UNPAUSE: for none.
     Pause(u32),
+    /// CLIENT TRACKING with REDIRECT, if there is such a connection.
+    Redirect(crate::resp::Tracking<'b>),
+    /// CLIENT UNBLOCK: ends the wait of a connection.
+    Unblock {
+        /// Which one.
+        id: i64,
+        /// With an error, and not as if its time was over.
+        is_error: bool,
+    },
     /// CONFIG GET: settings whose names match one of these patterns.
     Config(Arguments<'b>),
     /// CONFIG SET: all of this, or nothing.
@@ -65,6 +74,8 @@ impl RespQuery<'_> {
                     | Self::Pop(_)
                     | Self::SetConfig(_)
                     | Self::Pause(_)
+                    | Self::Redirect(_)
+                    | Self::Unblock { .. }
                     | Self::Acl(_)
                     | Self::SlowLog(SlowLogQuery::Reset)
             )

@@ -4,6 +4,10 @@ use std::rc::Rc;
 
 use ringlane_types::channel::ChannelKind;
 
+const INVALIDATE: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
+/// Stands before what another client has redirected, so that it is not redirected again.
+pub const REDIRECTED: &[u8] = b"!";
+
 /// A message for those who have subscribed to its channel.
 pub(crate) fn message(kind: ChannelKind, channel: &[u8], message: &[u8]) -> Rc<[u8]> {
     let word: &[u8] = if kind == ChannelKind::Shard { b"smessage" } else { b"message" };
@@ -17,12 +21,11 @@ pub(crate) fn matched(pattern: &[u8], channel: &[u8], message: &[u8]) -> Rc<[u8]
 
 /// A message for those who keep the value of a key, or of any key.
 pub(crate) fn invalidation(key: Option<&[u8]>) -> Rc<[u8]> {
-    const HEAD: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
     match key {
-        None => [HEAD, b"_\r\n"].concat().into(),
+        None => [INVALIDATE, b"_\r\n"].concat().into(),
         Some(key) => {
             let length = format!("*1\r\n${}\r\n", key.len());
-            [HEAD, length.as_bytes(), key, b"\r\n"].concat().into()
+            [INVALIDATE, length.as_bytes(), key, b"\r\n"].concat().into()
         }
     }
 }
@@ -30,6 +33,17 @@ pub(crate) fn invalidation(key: Option<&[u8]>) -> Rc<[u8]> {
 /// Whether a message tells that keys have changed. Only these have two parts.
 pub fn is_invalidation(frame: &[u8]) -> bool {
     frame.starts_with(b">2")
+}
+
+/// What another client has redirected, for a client of version 3; or else as a message of Redis' channel for that.
+pub(crate) fn redirected(push: &[u8], version3: bool) -> Option<Rc<[u8]>> {
+    const MESSAGE: &[u8] = b">3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n";
+    let parts = match push.strip_prefix(INVALIDATE) {
+        _ if version3 => [REDIRECTED, push],
+        Some(b"_\r\n") => [MESSAGE, b"$-1\r\n"],
+        keys => [MESSAGE, keys?],
+    };
+    Some(parts.concat().into())
 }
 
 fn frame(words: &[&[u8]]) -> Rc<[u8]> {

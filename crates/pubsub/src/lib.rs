@@ -29,7 +29,7 @@ mod tests;
 mod tracking;
 
 pub use changed_keys::{ChangedKey, ChangedKeys};
-pub use frame::is_invalidation;
+pub use frame::{REDIRECTED, is_invalidation};
 pub use interest::{
     BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
 };
@@ -194,6 +194,11 @@ impl PubSub {
             is_due: false,
             is_gone: false,
         }) as u32)
+    }
+
+    /// The connection that has joined as `id`.
+    pub fn connection_of(&self, id: SubscriberId) -> u32 {
+        self.subscribers[id.slot() as usize].connection
     }
 
     /// Subscribes to a name. Harmless if it has already.

@@ -116,6 +116,13 @@ impl PubSub {
         clients.len() as u32
     }
 
+    /// Queues a push that another client has redirected to a subscriber.
+    pub fn queue_redirected(&mut self, id: SubscriberId, push: &[u8], version3: bool) {
+        if let Some(frame) = frame::redirected(push, version3) {
+            self.queue(&[id.slot()], &frame);
+        }
+    }
+
     /// Tells those who have read a key. Returns how many there were.
     fn invalidate_key(&mut self, key: &[u8], author: u64) -> u32 {
         let Some(channel) = self.tracked.find(ChannelKind::Channel, key) else { return 0 };

@@ -29,6 +29,7 @@ const KEYS_PER_TURN: usize = 64;
 const SHORT: Allowance = Allowance(UNCOUNTED_BYTES as u32);
 
 const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connection-memory\r\n";
+const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
 
 /// Clients that wait, and who waits for keys of this core.
@@ -63,6 +64,8 @@ struct Waiting {
     allowance: Allowance,
     /// Some key has got elements since the first one was asked.
     has_news: bool,
+    /// Another client has ended its wait, with an error or not.
+    is_unblocked: Option<bool>,
     is_listed: bool,
 }
 
@@ -111,6 +114,7 @@ impl CoreState {
             asked: None,
             allowance: SHORT,
             has_news: false,
+            is_unblocked: None,
             is_listed: false,
         };
         self.waits.clients.insert(id, client);
@@ -265,7 +269,7 @@ impl CoreState {
                 mesh.send(owner, CoreMessage::Wait(WaitMessage::Forget { client, key }));
             }
         }
-        match element {
+        match element.or((client.is_unblocked == Some(true)).then_some(UNBLOCKED)) {
             Some(element) => self.answer_data(client.token, client.sequence, element),
             None => self.finish(client.token, client.sequence, &|reply, mut out| {
                 if let ReplyForm::Resp(form) = reply.form {
@@ -273,6 +277,16 @@ impl CoreState {
                 }
             }),
         }
+    }
+
+    /// Ends the wait of a connection, if it has one that goes on.
+    pub(super) fn unblock(&mut self, token: Token, is_error: bool) -> bool {
+        let mut clients = self.waits.clients.iter_mut();
+        let found = clients.find(|(_, it)| it.token == token && it.is_unblocked.is_none());
+        let Some((&id, client)) = found else { return false };
+        (client.until, client.is_unblocked) = (Some(self.now), Some(is_error));
+        self.waits.over.push(id);
+        true
     }
 
     /// Finds the waits that have lasted long enough, and those of clients that have left.

@@ -38,6 +38,7 @@ mod keys;
 pub(super) mod later;
 pub(super) mod listings;
 mod plan;
+mod redirects;
 mod redis_cluster;
 mod reloads;
 mod resp_queries;
@@ -101,6 +102,10 @@ enum Gather {
     Prefixes,
     /// `cache_memlimit`, or CONFIG SET with other settings besides.
     Settings(ConfigChange),
+    /// CLIENT TRACKING with REDIRECT.
+    Redirect(redirects::Redirect),
+    /// CLIENT UNBLOCK.
+    Unblock,
     Reassign,
     Crawl {
         classes: Vec<u8>,
@@ -133,6 +138,7 @@ struct Collected {
     prefixes: PrefixCounters,
     subscribers: Vec<usize>,
     refused: bool,
+    is_found: bool,
     reassigned: Option<ReassignOutcome>,
 }
 
@@ -305,6 +311,10 @@ impl CoreState {
                 CoreReply::Slice(channel_queries::list(&self.engine.pubsub, &query))
             }
             CoreQuery::Clients(query) => CoreReply::Slice(self.visit_clients(&query)),
+            CoreQuery::HasClient(wanted) => {
+                CoreReply::Found(self.find_recipient(&wanted).is_some())
+            }
+            CoreQuery::Unblock(id, is_error) => CoreReply::Found(self.unblock_client(id, is_error)),
             CoreQuery::Keys(query) => CoreReply::Slice(self.list_keys(&query)),
             CoreQuery::Items(ItemsQuery { dump, classes, mut cursor, limit }) => {
                 let (mut lines, mut count) = (Vec::new(), 0);
@@ -338,6 +348,7 @@ impl CoreState {
             CoreReply::Stats(stats) => collected.stats.push((from, *stats)),
             CoreReply::Prefixes(prefixes) => collected.prefixes.add(&prefixes),
             CoreReply::MemoryLimit(possible) => collected.refused |= !possible,
+            CoreReply::Found(is_found) => collected.is_found |= is_found,
             CoreReply::Reassigned(outcome) => {
                 // One core that moves a page suffices; otherwise the first refusal is reported.
                 if outcome == ReassignOutcome::Started || collected.reassigned.is_none() {
@@ -386,20 +397,25 @@ impl CoreState {
 
     fn complete_command(&mut self, command: PendingCommand) {
         let PendingCommand { token, sequence, kind, collected, .. } = command;
-        let Collected { mut stats, prefixes, subscribers, refused, reassigned } = collected;
+        let Collected { mut stats, prefixes, subscribers, refused, is_found, reassigned } =
+            collected;
         stats.sort_by_key(|(core, _)| *core);
         let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
         let answer = match kind {
             Gather::Acknowledge(answer) => answer,
             Gather::Settings(_) if refused => AdminAnswer::MemoryLimitUnreachable,
             Gather::Settings(change) => self.change_settings(change),
-            Gather::Reassign => match reassigned {
-                Some(ReassignOutcome::Started) => AdminAnswer::Done,
-                Some(ReassignOutcome::BadClass) => AdminAnswer::ReassignBadClass,
-                Some(ReassignOutcome::Busy) => AdminAnswer::ReassignBusy,
-                Some(ReassignOutcome::Same) => AdminAnswer::ReassignSame,
-                Some(ReassignOutcome::NoSpare) | None => AdminAnswer::ReassignNoSpare,
-            },
+            Gather::Reassign => answer_reassign(reassigned),
+            Gather::Redirect(redirect) => {
+                return self.begin_redirect(ReplyTo { token, sequence }, &redirect, is_found);
+            }
+            Gather::Unblock => {
+                return self.answer_data(
+                    token,
+                    sequence,
+                    if is_found { b":1\r\n" } else { b":0\r\n" },
+                );
+            }
             Gather::Crawl { classes } => {
                 let items = cores.iter().map(|core| core.gauges.items).sum();
                 self.node.knobs().crawl(&classes, items)
@@ -499,6 +515,16 @@ impl CoreState {
             self.list(token.index);
         }
         self.mark_dirty(token.index);
+    }
+}
+
+fn answer_reassign(outcome: Option<ReassignOutcome>) -> AdminAnswer {
+    match outcome {
+        Some(ReassignOutcome::Started) => AdminAnswer::Done,
+        Some(ReassignOutcome::BadClass) => AdminAnswer::ReassignBadClass,
+        Some(ReassignOutcome::Busy) => AdminAnswer::ReassignBusy,
+        Some(ReassignOutcome::Same) => AdminAnswer::ReassignSame,
+        Some(ReassignOutcome::NoSpare) | None => AdminAnswer::ReassignNoSpare,
     }
 }
 

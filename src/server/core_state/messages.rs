@@ -41,7 +41,8 @@ impl CoreState {
         for publication in self.engine.take_publications() {
             self.spread(publication, mesh);
         }
-        if self.engine.pubsub.is_idle() && self.publications.is_empty() && self.changes.is_empty() {
+        let has_news = !self.publications.is_empty() || !self.changes.is_empty();
+        if self.engine.pubsub.is_idle() && !has_news && self.engine.redirected.is_empty() {
             return false;
         }
         self.carry_messages(mesh)
@@ -96,6 +97,7 @@ impl CoreState {
             deliveries += 1;
             bytes += self.deliver(index);
         }
+        self.send_redirected(mesh);
         while let Some(index) = self.engine.pubsub.next_ended() {
             self.connection_at(index).abort();
             self.mark_dirty(index);
@@ -144,7 +146,12 @@ impl CoreState {
     }
 
     /// Takes what another core has sent.
-    pub(in crate::server) fn take_publications(&mut self, from: u32, message: CoreMessage) {
+    pub(in crate::server) fn take_publications(
+        &mut self,
+        from: u32,
+        message: CoreMessage,
+        mesh: &mut Mesh,
+    ) {
         match message {
             CoreMessage::Publications(publications) => {
                 for (to, publication) in publications {
@@ -155,6 +162,9 @@ impl CoreState {
                 counts.into_iter().for_each(|(to, count)| self.count_receivers(to, count));
             }
             CoreMessage::Changes(keys) => self.take_changed_keys(keys),
+            CoreMessage::Redirected { from, to, pushes } => {
+                self.take_redirected((from, to), &pushes, mesh);
+            }
             CoreMessage::Flushed => {
                 self.engine.pubsub.invalidate_all();
             }

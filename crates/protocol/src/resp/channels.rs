@@ -55,6 +55,8 @@ pub struct Tracking<'b> {
     pub no_loop: bool,
     /// More prefixes of keys, for [`TrackingMode::Broadcast`].
     pub prefixes: Arguments<'b>,
+    /// The id of the connection that is told instead; 0 for none.
+    pub redirect: i64,
 }
 
 /// Writes the confirmation of a subscription or of its end. `name` is absent if there was none to end;

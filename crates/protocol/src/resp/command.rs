@@ -365,6 +365,8 @@ commands! {
     Time b"TIME" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes the server.
     Info b"INFO" -1 "[SECTION...]", None, Keys::NONE, Each, Categories::SLOW.and(Categories::DANGEROUS);
+    /// Has no effect: no node sends its clients to another.
+    Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Returns the role of the server, which is always `master`.
     Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Returns how many other nodes have acknowledged writes.
@@ -553,11 +555,11 @@ commands! {
     /// Has no effect: connections are closed for memory only if their clients do not read.
     ClientNoEvict "CLIENT|NO-EVICT" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
     /// Chooses of which changes of keys the client is told, so that it can keep their values.
-    ClientTracking "CLIENT|TRACKING" -3 "ON|OFF [BCAST [PREFIX PREFIX]...] [OPTIN|OPTOUT] [NOLOOP]",
+    ClientTracking "CLIENT|TRACKING" -3 "ON|OFF [REDIRECT ID] [BCAST [PREFIX PREFIX]...] [OPTIN|OPTOUT] [NOLOOP]",
         None, Keys::NONE, CONNECTION;
     /// Chooses whether the client is told of changes of what the next command reads.
     ClientCaching "CLIENT|CACHING" 3 "YES|NO", None, Keys::NONE, CONNECTION;
-    /// Returns 0 if the client is told of changes, as it is told itself, and -1 otherwise.
+    /// Returns the id of the connection that is told of changes: 0 for this one, -1 for none.
     ClientGetRedir "CLIENT|GETREDIR" 2 "", None, Keys::NONE, CONNECTION;
     /// Reports of which changes the client is told.
     ClientTrackingInfo "CLIENT|TRACKINGINFO" 2 "", None, Keys::NONE, CONNECTION;
@@ -567,6 +569,8 @@ commands! {
     ClientPause "CLIENT|PAUSE" -3 "MILLISECONDS [WRITE|ALL]", None, Keys::NONE, CLIENTS;
     /// Ends a pause.
     ClientUnpause "CLIENT|UNPAUSE" 2 "", None, Keys::NONE, CLIENTS;
+    /// Ends the wait of a client for an element.
+    ClientUnblock "CLIENT|UNBLOCK" -3 "ID [TIMEOUT|ERROR]", None, Keys::NONE, CLIENTS;
     /// Closes connections.
     ClientKill "CLIENT|KILL" -3 "ADDRESS|FILTER VALUE [FILTER VALUE]...", None, Keys::NONE, CLIENTS;
     /// Returns which node answers for which slots.
@@ -607,6 +611,8 @@ commands! {
     ConfigSet "CONFIG|SET" -4 "maxmemory|maxclients|timeout|notify-keyspace-events|slowlog-log-slower-than|slowlog-max-len VALUE...", None, Keys::NONE, ADMIN;
     /// Resets the statistics.
     ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN;
+    /// Is refused: the file of settings is the operator's.
+    ConfigRewrite "CONFIG|REWRITE" 2 "", None, Keys::NONE, ADMIN;
     /// Returns the slow commands.
     SlowLogGet "SLOWLOG|GET" -2 "[COUNT]", None, Keys::NONE, ADMIN;
     /// Returns their number.

@@ -111,6 +111,8 @@ pub struct About {
     before: Before,
     /// Prefixes of keys of whose changes it is told.
     prefixes: Vec<Box<[u8]>>,
+    /// The id of the connection that is told of them instead; 0 for none.
+    redirect: i64,
     /// What it calls the connection; empty for nothing.
     pub name: Vec<u8>,
     /// The name of its library.

@@ -6,9 +6,9 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::resp_queries::client_id;
+use super::resp_queries::{client_id, place_of};
 use super::walks::{Collected, Frame, Walk};
-use crate::server::connection::{Connection, Life};
+use crate::server::connection::{Connection, Input, Life};
 use crate::server::core_message::{ClientsQuery, CoreQuery, Slice};
 use crate::server::core_state::CoreState;
 use ringlane_protocol::Decoder;
@@ -96,6 +96,19 @@ impl CoreState {
         Slice { bytes: lines.into_bytes(), count, next }
     }
 
+    /// The connection with this id, if it is one of this core.
+    pub(super) fn find_client(&self, id: i64) -> Option<&Connection> {
+        let index = Some(place_of(id).1).filter(|index| *index < self.connections.slots())?;
+        let connection = self.connections.get(index)?;
+        (client_id(self.engine.config().core, connection.token) == id).then_some(connection)
+    }
+
+    /// CLIENT UNBLOCK. Returns whether this core has such a client, and that has waited.
+    pub(super) fn unblock_client(&mut self, id: i64, is_error: bool) -> bool {
+        let waiting = self.find_client(id).filter(|it| it.input == Input::AwaitingNode);
+        waiting.map(|it| it.token).is_some_and(|token| self.unblock(token, is_error))
+    }
+
     /// CLIENT INFO.
     pub(super) fn client_info(&self, index: u32) -> Vec<u8> {
         let (mut line, mut answer) = (String::new(), Vec::new());
@@ -168,11 +181,12 @@ impl CoreState {
                 decoder.last_command().map_or("NULL", |command| command.spec().command.name);
             let _ = write!(
                 line,
-                " multi={} watch={} cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
+                " multi={} watch={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
                 decoder.collected_count().map_or(-1, i64::from),
                 decoder.watched_count(),
                 command.to_lowercase(),
                 user.escape_ascii(),
+                decoder.redirect(),
                 if decoder.is_version3() { 3 } else { 2 },
                 String::from_utf8_lossy(&about.library),
                 String::from_utf8_lossy(&about.library_version),

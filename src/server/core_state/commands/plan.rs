@@ -191,7 +191,12 @@ impl CoreState {
         let version3 = matches!(reply.form, ReplyForm::Resp(form) if form.version3);
         match query {
             RespQuery::Hello => {
-                CommandPlan::Data(resp_queries::answer_hello(core, token, version3, redis_cluster))
+                let (id, zone) = (resp_queries::client_id(core, token), self.node.config.zone());
+                CommandPlan::Data(resp_queries::answer_hello(id, zone, version3, redis_cluster))
+            }
+            RespQuery::Redirect(tracking) => self.plan_redirect(tracking, index),
+            RespQuery::Unblock { id, is_error } => {
+                CommandPlan::AskOne(Gather::Unblock, CoreQuery::Unblock(id, is_error))
             }
             RespQuery::KeySlot(key) => CommandPlan::Data(resp_queries::answer_slot(key)),
             RespQuery::Cluster(query) => self.plan_cluster_query(query, index, version3),
@@ -224,17 +229,7 @@ impl CoreState {
             RespQuery::Histograms(names) => {
                 CommandPlan::Ask(Gather::Histograms(names.0.to_vec()), &[|| CoreQuery::Stats])
             }
-            RespQuery::Channels(ChannelQuery::Names(kind, pattern)) => {
-                CommandPlan::Walk(Box::new(ChannelsWalk::names(kind, pattern)), 0)
-            }
-            RespQuery::Channels(ChannelQuery::PatternCount) => {
-                CommandPlan::Walk(Box::new(ChannelsWalk::pattern_count()), 0)
-            }
-            RespQuery::Channels(ChannelQuery::Subscribers(kind, names)) => {
-                let names = names.0.to_vec();
-                let query = CoreQuery::Subscribers(kind, names.clone());
-                CommandPlan::AskOne(Gather::Subscribers(names), query)
-            }
+            RespQuery::Channels(query) => plan_channel_query(query),
             RespQuery::Scan(..) | RespQuery::Keys(..) | RespQuery::RandomKey(_) => {
                 self.plan_key_walk(query, index)
             }
@@ -325,6 +320,19 @@ impl CoreState {
             Topic::DetailDump => CommandPlan::Ask(Gather::Prefixes, &[|| CoreQuery::Prefixes]),
             Topic::Connections => CommandPlan::ListConnections,
             _ => CommandPlan::Ask(Gather::Stats(topic), &[|| CoreQuery::Stats]),
+        }
+    }
+}
+
+fn plan_channel_query(query: ChannelQuery<'_>) -> CommandPlan {
+    match query {
+        ChannelQuery::Names(kind, pattern) => {
+            CommandPlan::Walk(Box::new(ChannelsWalk::names(kind, pattern)), 0)
+        }
+        ChannelQuery::PatternCount => CommandPlan::Walk(Box::new(ChannelsWalk::pattern_count()), 0),
+        ChannelQuery::Subscribers(kind, names) => {
+            let query = CoreQuery::Subscribers(kind, names.0.to_vec());
+            CommandPlan::AskOne(Gather::Subscribers(names.0.to_vec()), query)
         }
     }
 }

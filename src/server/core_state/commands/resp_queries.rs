@@ -6,6 +6,7 @@ use crate::server::net_ring::Token;
 use crate::server::node::Node;
 use crate::stats::info::{REDIS_VERSION, eviction_name, mode_name};
 use crate::stats::slow_log;
+use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::resp::SlowLogQuery;
 use ringlane_ring::slot_of;
 use ringlane_types::call::Arguments;
@@ -15,6 +16,11 @@ use ringlane_types::glob::Pattern;
 /// The number of a connection: unique on its node, never 0.
 pub(super) fn client_id(core: u32, token: Token) -> i64 {
     ReplyTo { token, sequence: 0 }.asker(core).number() as i64
+}
+
+/// The core and the slot that a connection with this number would have.
+pub(super) fn place_of(id: i64) -> (u32, u32) {
+    ClientRef::place_of(id as u64)
 }
 
 /// CLIENT ID.
@@ -33,14 +39,14 @@ pub(super) fn answer_slot(key: &[u8]) -> Vec<u8> {
 
 /// HELLO.
 pub(super) fn answer_hello(
-    core: u32,
-    token: Token,
+    id: i64,
+    zone: Option<&str>,
     version3: bool,
     redis_cluster: bool,
 ) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut answer = DataWriter(&mut bytes);
-    answer.map(7);
+    answer.map(7 + usize::from(zone.is_some()));
     for (name, text) in [
         ("server", "redis"),
         ("version", REDIS_VERSION),
@@ -53,9 +59,13 @@ pub(super) fn answer_hello(
     answer.bytes(b"proto");
     answer.integer(if version3 { 3 } else { 2 });
     answer.bytes(b"id");
-    answer.integer(client_id(core, token));
+    answer.integer(id);
     answer.bytes(b"modules");
     answer.list(0);
+    if let Some(zone) = zone {
+        answer.bytes(b"availability_zone");
+        answer.bytes(zone.as_bytes());
+    }
     bytes
 }
 

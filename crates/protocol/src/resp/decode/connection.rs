@@ -46,9 +46,8 @@ impl RespDecoder {
             }
             ClientId | ClientInfo | ClientList | ClientKill | ClientGetName | ClientSetName
             | ClientSetInfo | ClientReply | ClientNoTouch | ClientNoEvict | ClientGetRedir
-            | ClientTracking | ClientCaching | ClientTrackingInfo | ClientPause | ClientUnpause => {
-                self.client(call)
-            }
+            | ClientTracking | ClientCaching | ClientTrackingInfo | ClientPause | ClientUnpause
+            | ClientUnblock => self.client(call),
             Ping if self.mode == Mode::Subscriptions => {
                 let message = arguments.next().unwrap_or(b"");
                 Ok(call.data(|answer| {
@@ -63,6 +62,8 @@ impl RespDecoder {
                 _ => Err(wrong_number(command)),
             },
             Echo => Ok(call.echo()),
+            // Any node answers for any key.
+            Asking => Ok(call.word("OK")),
             ReadOnly | ReadWrite => {
                 self.choose_consistency(command == ReadOnly);
                 Ok(call.word("OK"))
@@ -163,10 +164,8 @@ impl RespDecoder {
             ClientNoEvict => drop(is_on(call.argument()?)?),
             ClientTracking => return self.choose_tracking(call),
             ClientCaching => self.choose_caching(call.argument()?)?,
-            ClientGetRedir => {
-                let redirect = if self.is_tracking() { 0 } else { -1 };
-                return Ok(call.data(|answer| answer.integer(redirect)));
-            }
+            ClientGetRedir => return Ok(call.data(|answer| answer.integer(self.redirect()))),
+            ClientUnblock => return Ok(call.ask(unblock(call.arguments)?)),
             ClientTrackingInfo => return Ok(self.describe_tracking(&call)),
             ClientSetName => {
                 let name = checked_name("Client", call.argument()?)?.to_vec();
@@ -199,6 +198,18 @@ fn clients<'b>(call: &Invocation<'b, '_>, action: ClientAction) -> Decoded<'b> {
     let arguments = call.few_arguments()?;
     ClientFilter::read(action, arguments)?;
     Ok(call.ask(RespQuery::Clients(action, arguments)))
+}
+
+/// `id [TIMEOUT|ERROR]`
+fn unblock<'b>(mut arguments: Arguments<'_>) -> Result<RespQuery<'b>, Refusal> {
+    let id = integer(arguments.next().ok_or(SYNTAX)?)?;
+    let reason = arguments.next().map(<[u8]>::to_ascii_uppercase);
+    match (reason.as_deref(), arguments.next()) {
+        (None | Some(b"TIMEOUT"), None) => Ok(RespQuery::Unblock { id, is_error: false }),
+        (Some(b"ERROR"), None) => Ok(RespQuery::Unblock { id, is_error: true }),
+        (_, None) => Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
+        _ => Err(SYNTAX),
+    }
 }
 
 /// Longest pause of all clients, in milliseconds: what they send meanwhile is held for them.

@@ -45,6 +45,7 @@ impl<'b> Invocation<'b, '_> {
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
             SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),
             ConfigSet => self.ask(RespQuery::SetConfig(config::read_change(self.arguments)?)),
+            ConfigRewrite => return Err("ERR this server never writes its configuration".into()),
             ConfigResetStat => self.admin(AdminCommand::Stats { argument: b"reset" }),
             ConfigGet => {
                 let patterns = self.few_arguments()?;

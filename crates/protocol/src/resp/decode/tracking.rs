@@ -4,8 +4,8 @@
 use super::RespDecoder;
 use super::invocation::Invocation;
 use crate::Step;
-use crate::resp::options::{Refusal, SYNTAX, is_on, shown};
-use crate::resp::{ChannelCommand, RespCommand, Tracking, TrackingMode};
+use crate::resp::options::{Refusal, SYNTAX, integer, is_on, shown};
+use crate::resp::{ChannelCommand, RespCommand, RespQuery, Tracking, TrackingMode};
 use ringlane_types::command::Access;
 
 /// What a client has chosen.
@@ -44,14 +44,19 @@ impl RespDecoder {
         self.tracked().mode != TrackingMode::Off
     }
 
-    /// `CLIENT TRACKING ON|OFF [BCAST] [PREFIX prefix]... [OPTIN] [OPTOUT] [NOLOOP]`
+    /// The id of the connection that is told of them: 0 for its own, -1 if none is.
+    pub fn redirect(&self) -> i64 {
+        self.about.as_ref().filter(|_| self.is_tracking()).map_or(-1, |about| about.redirect)
+    }
+
+    /// `CLIENT TRACKING ON|OFF [REDIRECT id] [BCAST] [PREFIX prefix]... [OPTIN] [OPTOUT] [NOLOOP]`
     pub(super) fn choose_tracking<'b>(
         &self,
         mut call: Invocation<'b, '_>,
     ) -> Result<Step<'b>, Refusal> {
         let is_on = is_on(call.argument()?)?;
         let (mut broadcasts, mut opts_in, mut opts_out, mut no_loop) = (false, false, false, false);
-        let mut prefixes = Vec::new();
+        let (mut prefixes, mut redirect) = (Vec::new(), None);
         let mut words = call.few_arguments()?;
         while let Some(word) = words.next() {
             match &word.to_ascii_uppercase()[..] {
@@ -60,13 +65,10 @@ impl RespDecoder {
                 b"OPTOUT" => opts_out = true,
                 b"NOLOOP" => no_loop = true,
                 b"PREFIX" => prefixes.push(words.next().ok_or(SYNTAX)?),
-                b"REDIRECT" => {
-                    return Err(
-                        "ERR REDIRECT is not supported: HELLO 3 lets the connection itself \
-                                be told"
-                            .into(),
-                    );
+                b"REDIRECT" if redirect.is_some() => {
+                    return Err("ERR A client can only redirect to a single other client".into());
                 }
+                b"REDIRECT" => redirect = Some(integer(words.next().ok_or(SYNTAX)?)?),
                 _ => return Err(SYNTAX),
             }
         }
@@ -101,7 +103,12 @@ impl RespDecoder {
             self.check_prefixes(&prefixes)?;
         }
         let prefixes = call.list(&prefixes);
-        Ok(call.channel(ChannelCommand::Track(Tracking { mode, no_loop, prefixes })))
+        let tracking = Tracking { mode, no_loop, prefixes, redirect: redirect.unwrap_or(0) };
+        Ok(match redirect {
+            // Only the node knows whether there is such a connection.
+            Some(_) => call.ask(RespQuery::Redirect(tracking)),
+            None => call.channel(ChannelCommand::Track(tracking)),
+        })
     }
 
     /// A key is told once, so no prefix may begin with another.
@@ -133,9 +140,10 @@ impl RespDecoder {
 
     /// Notes what holds from now on.
     pub fn note_tracking(&mut self, tracking: &Tracking<'_>) {
-        let Tracking { mode, no_loop, prefixes } = *tracking;
+        let Tracking { mode, no_loop, prefixes, redirect } = *tracking;
         self.set_tracked(Tracked { mode, no_loop, is_exception: false });
         let about = self.about.get_or_insert_default();
+        about.redirect = redirect;
         if mode == TrackingMode::Broadcast {
             about.prefixes.extend(prefixes.map(Into::into));
             about.prefixes.sort_unstable();
@@ -189,7 +197,7 @@ impl RespDecoder {
                 .filter(|(holds, _)| *holds)
                 .for_each(|(_, flag)| answer.bytes(flag.as_bytes()));
             answer.bytes(b"redirect");
-            answer.integer(if is_on { 0 } else { -1 });
+            answer.integer(self.redirect());
             answer.bytes(b"prefixes");
             answer.list(prefixes.len());
             prefixes.iter().for_each(|prefix| answer.bytes(prefix));

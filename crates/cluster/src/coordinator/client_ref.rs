@@ -1,0 +1,28 @@
+//! Who gets the answer to a request.
+
+/// Where a client's request came from, to route the answer. Opaque to the coordinator.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientRef {
+    /// The core that has the connection.
+    pub core: u32,
+    /// The connection.
+    pub connection: u32,
+    /// Tells it apart from earlier connections of this number.
+    pub generation: u32,
+    /// The request's place in its pipeline.
+    pub sequence: u32,
+}
+
+impl ClientRef {
+    /// The number of the connection: unique on its node, never 0.
+    pub fn number(&self) -> u64 {
+        let connection = u64::from(self.generation) << 32 | u64::from(self.connection);
+        (connection << 8 & i64::MAX as u64 | u64::from(self.core & 0xff)) + 1
+    }
+
+    /// The core and the connection in such a number.
+    pub fn place_of(number: u64) -> (u32, u32) {
+        let bits = number.wrapping_sub(1);
+        (bits as u32 & 0xff, (bits >> 8) as u32)
+    }
+}
