@@ -1,8 +1,12 @@
 //! The admin pages of the real binary: what they say, and how they take bad requests.
 
+#[path = "support/authority.rs"]
+mod authority;
 #[path = "admin/latency.rs"]
 mod latency;
 mod live;
+#[path = "admin/monitoring.rs"]
+mod monitoring;
 #[path = "admin/slow_log.rs"]
 mod slow_log;
 
