@@ -8,7 +8,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use cli::{Command, Resolution};
-use ringlane::config::{Config, LogLevel};
+use ringlane::config::{Config, LogFormat, LogLevel};
 use ringlane::server::host::HostFacts;
 use ringlane::server::log_writer::{self, LogWriter};
 use ringlane::server::signals::Signals;
@@ -16,8 +16,12 @@ use ringlane::server::tls::Tls;
 use ringlane::server::{ServerError, preflight};
 
 fn main() -> ExitCode {
+    let mut format = LogFormat::Text;
     let outcome = match cli::read(std::env::args_os()) {
-        Ok(Command::Serve(resolution)) => serve(resolution),
+        Ok(Command::Serve(resolution)) => {
+            format = resolution.config.log_format;
+            serve(resolution)
+        }
         Ok(Command::Check(resolution, host)) => check(&resolution, &host),
         Ok(Command::Print(text)) => {
             print(&text);
@@ -28,7 +32,11 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            log_writer::say(&format!("ringlane: {}\n", chain(error.as_ref())));
+            let message = chain(error.as_ref());
+            log_writer::say(&match format {
+                LogFormat::Text => format!("ringlane: {message}\n"),
+                LogFormat::Json => log_writer::json_line(log::Level::Error, message),
+            });
             error
                 .downcast_ref::<ServerError>()
                 .map_or(ExitCode::FAILURE, |error| error.exit_code().into())
@@ -39,7 +47,7 @@ fn main() -> ExitCode {
 fn serve(Resolution { config, notes }: Resolution) -> Result<(), Box<dyn Error>> {
     // Before anything that takes time: a signal during startup is neither lost nor fatal.
     let signals = Signals::install().map_err(ServerError::Signals)?;
-    let log = start_log(config.log)?;
+    let log = start_log(config.log, config.log_format)?;
     let outcome = run(config, &notes, signals, &log);
     log.flush_within_patience();
     outcome
@@ -85,8 +93,8 @@ fn fit(config: &Config, host: &HostFacts) -> Result<(), Box<dyn Error>> {
 }
 
 /// Starts a dedicated thread that writes the log to stderr.
-fn start_log(level: LogLevel) -> Result<LogWriter, String> {
-    let writer = LogWriter::start(std::io::stderr()).map_err(|error| {
+fn start_log(level: LogLevel, format: LogFormat) -> Result<LogWriter, String> {
+    let writer = LogWriter::start(std::io::stderr(), format).map_err(|error| {
         format!(
             "cannot start the log thread ({error}): raise the limit with `ulimit -u` or TasksMax of \
              the systemd unit"
@@ -104,7 +112,13 @@ fn start_log(level: LogLevel) -> Result<LogWriter, String> {
     let coloured = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let style =
         if coloured { env_logger::WriteStyle::Always } else { env_logger::WriteStyle::Never };
-    env_logger::Builder::new()
+    let mut logger = env_logger::Builder::new();
+    if format == LogFormat::Json {
+        logger.format(|out, record| {
+            out.write_all(log_writer::json_line(record.level(), record.args()).as_bytes())
+        });
+    }
+    logger
         // `log::max_level` decides what is shown; the `verbosity` command changes it.
         .filter_module("ringlane", log::LevelFilter::Trace)
         // The executor's own messages matter only for debugging.

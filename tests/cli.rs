@@ -1,10 +1,11 @@
 //! The command line as a user meets it: the real binary, its exit code and its one sentence.
 
 use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 #[path = "support/ports.rs"]
@@ -171,6 +172,31 @@ fn a_taken_port_is_named_with_the_fix() {
     let port = owner.local_addr().expect("its address").port().to_string();
     let sentence = refused(&["-m", "64", "-p", &port]);
     assert!(sentence.contains(&port) && sentence.contains("already in use"), "{sentence}");
+}
+
+#[test]
+fn a_log_in_json_has_an_object_for_each_line_and_for_last_words() {
+    let first_line = |port: u16| {
+        let mut server = Command::new(env!("CARGO_BIN_EXE_ringlane"))
+            .args(["--log-format", "json", "-f", "2", "-m", "64", "-t", "1"])
+            .args(["-p", &port.to_string()])
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the binary is built by cargo");
+        let line = BufReader::new(server.stderr.take().expect("piped")).lines().next();
+        server.kill().and_then(|()| server.wait()).expect("it is our child");
+        let line = line.expect("it says something").expect("UTF-8");
+        let object: serde_json::Value = serde_json::from_str(&line).expect(&line);
+        let [time, level, message] =
+            ["time", "level", "message"].map(|name| object[name].as_str().expect(name));
+        assert!(time.parse::<jiff::Timestamp>().is_ok(), "{line}");
+        format!("{level} {message}")
+    };
+    assert_eq!(first_line(free_port()), "warn memcached tuning options without effect here: -f");
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = taken.local_addr().expect("an address");
+    let last_words = first_line(address.port());
+    assert!(last_words.starts_with(&format!("error {address} is already in use")), "{last_words}");
 }
 
 #[test]

@@ -143,6 +143,7 @@ mod tests {
             tombstone-memory = "4MiB"
             databases = 4
             log = "warn"
+            log-format = "json"
             slowlog-log-slower-than = -1
             slowlog-max-len = 16
             verbose = 1

@@ -86,6 +86,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         backlog => backlog;
         busy_poll => busy_poll;
         gather => gather;
+        log_format => log_format;
         subscriber_queue => queues.subscriber_bytes_max;
     }
     if settings.max_connections.is_none() {

@@ -10,8 +10,8 @@ use super::key_file::KeyFile;
 use super::users_file::UsersFile;
 use super::values::{
     ClientAuthMode, CpuList, Delimiter, EventLetters, EvictionName, ItemSize, ListenArgument,
-    LogName, Member, MemorySize, Micros, NodeId, Port, PositiveNumber, RingHashName, Seconds,
-    SocketAddress, TlsVersionList, UnitDuration, UnixMode, UserFieldName, list, text,
+    LogFormatName, LogName, Member, MemorySize, Micros, NodeId, Port, PositiveNumber, RingHashName,
+    Seconds, SocketAddress, TlsVersionList, UnitDuration, UnixMode, UserFieldName, list, text,
 };
 
 /// Declares [`Settings`], so that a setting is named once.
@@ -386,6 +386,10 @@ pub struct Settings {
     #[arg(long, value_name = "LEVEL", help_heading = LOG)]
     #[serde(deserialize_with = "text")]
     pub log: Option<LogName>,
+    /// Form of the log's lines: text or json [default: text]
+    #[arg(long, value_name = "FORMAT", help_heading = LOG)]
+    #[serde(deserialize_with = "text")]
+    pub log_format: Option<LogFormatName>,
     /// Calls that take this long enter the slow log; 0 for all, -1 for none [default: 10000]
     #[arg(long, value_name = "MICROS", allow_negative_numbers = true, help_heading = LOG)]
     pub slowlog_log_slower_than: Option<i64>,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use ringlane::config::cluster::{ListedMember, is_node_id};
 use ringlane::config::size::Size;
 use ringlane::config::tls::{TlsVersions, UserField};
-use ringlane::config::{CORES_MAX, LogLevel};
+use ringlane::config::{CORES_MAX, LogFormat, LogLevel};
 use ringlane_ring::RingHash;
 use ringlane_shard::Eviction;
 use ringlane_types::key_event::KeyspaceEvents;
@@ -375,6 +375,18 @@ impl FromStr for LogName {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         by_name(&LogLevel::NAMES, text, "is not a log level: use one of").map(Self)
+    }
+}
+
+/// The form of the log's lines, by name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogFormatName(pub LogFormat);
+
+impl FromStr for LogFormatName {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let names = [("text", LogFormat::Text), ("json", LogFormat::Json)];
+        by_name(&names, text, "is not a log format: use one of").map(Self)
     }
 }
 

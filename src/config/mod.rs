@@ -137,6 +137,8 @@ pub struct Config {
     pub slow_log: SlowLogConfig,
     /// Log level.
     pub log: LogLevel,
+    /// The form of its lines.
+    pub log_format: LogFormat,
     /// memcached's verbosity, 0 to 2, as `stats settings` shows it.
     pub verbosity: u8,
     /// What clients may do besides reading and writing items.
@@ -291,6 +293,7 @@ impl Default for Config {
             admin: None,
             slow_log: SlowLogConfig::default(),
             log: LogLevel::Info,
+            log_format: LogFormat::Text,
             verbosity: 0,
             permissions: Permissions::default(),
             prefix_delimiter: None,
@@ -531,6 +534,16 @@ impl std::error::Error for ConfigError {}
 
 fn require(holds: bool, sentence: impl FnOnce() -> String) -> Result<(), ConfigError> {
     if holds { Ok(()) } else { Err(ConfigError(sentence())) }
+}
+
+/// The form of the log's lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// An object with `time`, `level` and `message`.
+    Json,
 }
 
 /// Log level, from nothing to everything.

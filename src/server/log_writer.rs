@@ -5,10 +5,16 @@
 //! thread writes them. A line that finds no room is dropped and counted, and the next one written
 //! reports the count.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::mem;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+
+use log::Level;
+use serde_json::json;
+
+use crate::config::LogFormat;
 
 /// Maximum bytes waiting to be written; a line beyond is dropped.
 const WAITING_BYTES_MAX: usize = 1 << 20;
@@ -38,14 +44,17 @@ struct State {
 }
 
 impl LogWriter {
-    /// Starts the thread, which writes to `target` as long as the process runs.
+    /// Starts the thread, which writes to `target` as long as the process runs. What it has to say
+    /// itself has this `format`.
     ///
     /// # Errors
     /// If no further thread is allowed.
-    pub fn start(target: impl Write + Send + 'static) -> io::Result<Self> {
+    pub fn start(target: impl Write + Send + 'static, format: LogFormat) -> io::Result<Self> {
         let writer = Self::default();
         let shared = writer.shared.clone();
-        std::thread::Builder::new().name("log".into()).spawn(move || write(&shared, target))?;
+        std::thread::Builder::new()
+            .name("log".into())
+            .spawn(move || write(&shared, target, format))?;
         Ok(writer)
     }
 
@@ -64,10 +73,16 @@ impl LogWriter {
     }
 }
 
+/// A line of the log as JSON, with its end.
+pub fn json_line(level: Level, message: impl Display) -> String {
+    let (time, level) = (format!("{:.3}", jiff::Timestamp::now()), level.as_str().to_lowercase());
+    format!("{}\n", json!({ "time": time, "level": level, "message": message.to_string() }))
+}
+
 /// Says `text` on stderr and waits no longer than a second for its reader: last words must not keep
 /// a process from ending.
 pub fn say(text: &str) {
-    match LogWriter::start(io::stderr()) {
+    match LogWriter::start(io::stderr(), LogFormat::Text) {
         Ok(mut writer) => {
             let _ = writer.write_all(text.as_bytes());
             writer.flush_within_patience();
@@ -103,7 +118,7 @@ impl Shared {
     }
 }
 
-fn write(shared: &Shared, mut target: impl Write) {
+fn write(shared: &Shared, mut target: impl Write, format: LogFormat) {
     let mut lines = Vec::new();
     loop {
         let mut state = shared.lock();
@@ -122,10 +137,12 @@ fn write(shared: &Shared, mut target: impl Write) {
         let _ = target.write_all(&lines);
         lines.clear();
         if dropped > 0 {
-            let _ = writeln!(
-                target,
-                "[WARN] {dropped} log lines were dropped: the reader was too slow"
-            );
+            let message = format!("{dropped} log lines were dropped: the reader was too slow");
+            let line = match format {
+                LogFormat::Text => format!("[WARN] {message}\n"),
+                LogFormat::Json => json_line(Level::Warn, message),
+            };
+            let _ = target.write_all(line.as_bytes());
         }
     }
 }
@@ -158,7 +175,8 @@ mod tests {
     fn nobody_waits_for_a_reader_and_what_found_no_room_is_counted() {
         let (open, gate) = mpsc::channel();
         let (written, read) = mpsc::channel();
-        let mut log = LogWriter::start(Gate { open: gate, written }).expect("a thread");
+        let mut log =
+            LogWriter::start(Gate { open: gate, written }, LogFormat::Text).expect("a thread");
         let line = [b'x'; 1024];
         // Twice as much as may wait; with the gate shut this would hang if it waited.
         let count = 2 * WAITING_BYTES_MAX / line.len();
@@ -180,7 +198,8 @@ mod tests {
     fn a_process_that_ends_does_not_wait_for_ever_for_its_reader() {
         let (_shut, gate) = mpsc::channel();
         let (written, _read) = mpsc::channel();
-        let mut log = LogWriter::start(Gate { open: gate, written }).expect("a thread");
+        let mut log =
+            LogWriter::start(Gate { open: gate, written }, LogFormat::Text).expect("a thread");
         log.write_all(b"last words\n").expect("lines are always taken");
         let begun = Instant::now();
         log.flush_within_patience();
