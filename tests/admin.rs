@@ -119,6 +119,8 @@ fn an_item_has_one_class_number_everywhere() {
     let mut client = node.server.connect();
     assert!(client.stats_of("slabs")[&format!("{class}:used_chunks")] == "1");
     assert!(client.stats_of("items")[&format!("items:{class}:number")] == "1");
+    assert!(client.fetch("classy").is_some());
+    assert!(client.stats_of("items")[&format!("items:{class}:hits_to_cold")] == "1");
     let prefix = format!("ringlane_class_items{{class=\"{class}\",");
     assert!(node.metrics().iter().any(|(name, &items)| name.starts_with(&prefix) && items == 1.0));
 }

@@ -38,6 +38,11 @@ pub(super) fn items(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         ] {
             figure(name, 0);
         }
+        // All items count as cold. mtop shows nothing without these.
+        figure("hits_to_hot", 0);
+        figure("hits_to_warm", 0);
+        figure("hits_to_cold", class.get_hits);
+        figure("hits_to_temp", 0);
     }
 }
 
