@@ -126,6 +126,22 @@ fn an_item_has_one_class_number_everywhere() {
 }
 
 #[test]
+fn a_dump_of_a_class_ends_with_the_last_whole_line_of_two_mebibytes() {
+    let node = Node::start();
+    let mut client = node.server.connect();
+    let stores = (0..12_000).map(|number| format!("set {number:0200} 0 0 1 noreply\r\nv\r\n"));
+    client.send(stores.collect::<String>().as_bytes());
+    let items = client.stats_of("items");
+    let class = items.keys().find_map(|name| name.split(':').nth(1)).expect("one class");
+    client.send(format!("stats cachedump {class} 0\r\n").as_bytes());
+    let lines: Vec<_> =
+        std::iter::repeat_with(|| client.line()).take_while(|it| it != "END").collect();
+    let line_bytes = "ITEM  [1 b; 0 s]\r\n".len() + 200;
+    assert!(lines.iter().all(|line| line.len() + 2 == line_bytes));
+    assert_eq!(lines.len(), ((2 << 20) - "END\r\n".len()) / line_bytes);
+}
+
+#[test]
 fn stats_is_one_object_of_all_topics() {
     let node = Node::start();
     let mut client = node.server.connect();

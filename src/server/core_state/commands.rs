@@ -219,7 +219,7 @@ impl CoreState {
             }
             CommandPlan::ListItems(query, left) => {
                 connection.out.bytes(query.dump.opening());
-                self.begin_listing(token, sequence, Listed::Items { query, left }, mesh);
+                self.begin_listing(token, sequence, Listed::Items { query, left, bytes: 0 }, mesh);
             }
             CommandPlan::ListConnections => {
                 let listed = Listed::Connections { from: 0, form: reply.form };

@@ -15,6 +15,7 @@ use crate::server::listener::Listener;
 use crate::server::mesh::Mesh;
 use crate::server::net_ring::Token;
 use crate::stats::{ConnectionAddress, ConnectionState, ConnectionStats, render_connections};
+use ringlane_protocol::text::Dump;
 use ringlane_protocol::{Output, Reply, ReplyForm, encode_stat, encode_stats_end};
 use ringlane_shard::ScanCursor;
 
@@ -24,6 +25,9 @@ const ITEMS_AT_ONCE: u32 = 64;
 pub(super) const CONNECTIONS_AT_ONCE: usize = 64;
 /// Slots of connections that it looks at for them, since few of many may be in use.
 const SLOTS_AT_ONCE: usize = 4096;
+
+/// Most bytes of an answer to `stats cachedump`, as in memcached: tools ask for a whole class to show a page.
+const CACHE_DUMP_BYTES_MAX: usize = 2 << 20;
 
 /// A list on its way to a client.
 pub(super) struct Listing {
@@ -38,6 +42,8 @@ pub(super) enum Listed {
         query: ItemsQuery,
         /// Most items still to be listed.
         left: u32,
+        /// Bytes of those that have been.
+        bytes: usize,
     },
     Connections {
         from: usize,
@@ -79,7 +85,7 @@ impl CoreState {
     fn ask_for_lines(&mut self, number: u32, mesh: &mut Mesh) {
         let Listing { listed, core } = self.listing(number);
         let query = match listed {
-            Listed::Items { query, left } => {
+            Listed::Items { query, left, .. } => {
                 CoreQuery::Items(ItemsQuery { limit: ITEMS_AT_ONCE.min(*left), ..query.clone() })
             }
             Listed::Connections { from, .. } => CoreQuery::Connections { from: *from },
@@ -91,17 +97,23 @@ impl CoreState {
     pub(super) fn on_items(
         &mut self,
         number: u32,
-        lines: &[u8],
+        mut lines: &[u8],
         count: u32,
         next: Option<ScanCursor>,
         mesh: &mut Mesh,
     ) {
-        let Listed::Items { query, left } = &mut self.listing(number).listed else {
+        let Listed::Items { query, left, bytes } = &mut self.listing(number).listed else {
             unreachable!("it asked for items");
         };
         let is_last = next.is_none();
         query.cursor = next.unwrap_or_default();
         *left -= count.min(*left);
+        let room = (CACHE_DUMP_BYTES_MAX - query.dump.closing().len()).saturating_sub(*bytes);
+        if query.dump == Dump::Cache && lines.len() > room {
+            lines = &lines[..memchr::memrchr(b'\n', &lines[..room]).map_or(0, |end| end + 1)];
+            *left = 0;
+        }
+        *bytes += lines.len();
         self.on_lines(number, Lines { write: &|out| out.bytes(lines), is_last }, mesh);
     }
 
