@@ -286,7 +286,7 @@ fn the_readme_names_every_flag() {
     let flags: Vec<&str> = help
         .split_whitespace()
         .filter(|word| word.starts_with("--"))
-        .map(|word| word.split(['[', ',', '=']).next().unwrap_or(word))
+        .map(|word| word.split(['[', ',', '=', '.']).next().unwrap_or(word))
         .collect();
     assert!(flags.len() > 20, "{flags:?}");
     let missing: Vec<&&str> =

@@ -410,6 +410,7 @@ mod tests {
     fn verbosity_raises_the_log_level_unless_one_is_given() {
         assert_eq!(config("", &host()).log, LogLevel::Info);
         assert_eq!(config("-v", &host()).log, LogLevel::Debug);
+        assert_eq!(config("--verbose", &host()).log, LogLevel::Debug);
         assert_eq!(config("-vvv", &host()).log, LogLevel::Trace);
         assert_eq!(config("-vvv", &host()).verbosity, 2);
         assert_eq!(config("-v --log off", &host()).log, LogLevel::Off);

@@ -23,7 +23,7 @@ macro_rules! settings {
         pub struct $settings {
             $($(#[$about])* pub $field: Option<$type>,)*
             /// Log more: -v for debug, -vv for trace
-            #[arg(short = 'v', action = clap::ArgAction::Count, help_heading = LOG)]
+            #[arg(short = 'v', long, action = clap::ArgAction::Count, help_heading = LOG)]
             pub verbose: u8,
         }
 
