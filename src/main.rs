@@ -8,6 +8,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use cli::{Command, Resolution};
+use ringlane::config::describe::describe;
 use ringlane::config::{Config, LogFormat, LogLevel};
 use ringlane::server::host::HostFacts;
 use ringlane::server::log_writer::{self, LogWriter};
@@ -67,7 +68,7 @@ fn run(
 fn check(resolution: &Resolution, host: &HostFacts) -> Result<(), Box<dyn Error>> {
     let Resolution { config, notes } = resolution;
     print(&format!("ringlane {} would run with\n", env!("CARGO_PKG_VERSION")));
-    print(&cli::describe::describe(config));
+    print(&describe(config));
     notes.iter().for_each(|note| print(&format!("note: {note}\n")));
     if let Some(tls) = &config.tls {
         print(&format!("TLS certificates are valid until {}\n", Tls::load(tls)?.expiry()));

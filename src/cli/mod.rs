@@ -13,7 +13,6 @@ use clap::{Args, Parser, Subcommand};
 use ringlane::server::host::HostFacts;
 
 mod cluster;
-pub mod describe;
 mod file;
 mod inquire;
 mod key_file;

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use ringlane::config::describe;
 use ringlane::config::notifications::Notifications;
 use ringlane::config::tls::TlsConfig;
 use ringlane::config::{
@@ -216,7 +217,7 @@ fn cpus(
                 "--cores {count} exceeds the {} CPUs {whose} ({}): lower it, or list a CPU twice \
                  in --cpus to run two cores on it",
                 cpus.len(),
-                preflight::ranges(&cpus)
+                describe::ranges(&cpus)
             )));
         }
         cpus.truncate(count);

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 mod address_limits;
 pub mod cluster;
+pub mod describe;
 pub mod listener;
 pub mod node_address;
 pub mod notifications;

@@ -19,6 +19,7 @@ use super::admin;
 use super::host::{self, HostFacts};
 use super::pid_file::{self, PidFileError};
 use super::unix_socket::{Occupant, occupant};
+use crate::config::describe::ranges;
 use crate::config::size::Size;
 use crate::config::{Config, UnixSocket};
 
@@ -383,22 +384,6 @@ fn unix_socket(socket: &UnixSocket, until: Instant) -> Option<Problem> {
     }
 }
 
-/// Ascending numbers as people write them: `0-3,8`.
-pub fn ranges(numbers: &[usize]) -> String {
-    let mut text = String::new();
-    let mut rest = numbers;
-    while let Some(&first) = rest.first() {
-        let run = rest.iter().zip(first..).take_while(|&(&number, next)| number == next).count();
-        let separator = if text.is_empty() { "" } else { "," };
-        text += &match run {
-            1 => format!("{separator}{first}"),
-            _ => format!("{separator}{first}-{}", first + run - 1),
-        };
-        rest = &rest[run..];
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -534,13 +519,6 @@ mod tests {
         let long = format!("/tmp/{}", "x".repeat(103));
         assert!(at(&long).is_some_and(|p| p.to_string().contains("108 bytes")));
         assert_eq!(at("/tmp/ringlane-no-such.sock"), None);
-    }
-
-    #[test]
-    fn numbers_are_shown_as_ranges() {
-        assert_eq!(ranges(&[0, 1, 2, 3, 8]), "0-3,8");
-        assert_eq!(ranges(&[7]), "7");
-        assert_eq!(ranges(&[]), "");
     }
 
     #[test]

@@ -1,22 +1,26 @@
-//! The output of `ringlane check`: the configuration, one line per setting.
+//! The configuration in words, one line per setting: for `ringlane check` and the admin port's `/config`.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlane::config::node_address::NodeAddress;
-use ringlane::config::notifications::Notifications;
-use ringlane::config::size::Size;
-use ringlane::config::tls::TlsConfig;
-use ringlane::config::{ClusterConfig, Config, Permissions, SlowLogConfig};
-use ringlane::server::preflight::ranges;
+use super::node_address::NodeAddress;
+use super::notifications::Notifications;
+use super::size::Size;
+use super::tls::TlsConfig;
+use super::{ClusterConfig, Config, Permissions, SlowLogConfig};
 
 /// The configuration, one newline-terminated line per setting.
 pub fn describe(config: &Config) -> String {
     let mut text = String::new();
-    let mut line = |name: &str, value: String| {
+    each_setting(config, |name, value| {
         let _ = writeln!(text, "  {name:<16} {value}");
-    };
+    });
+    text
+}
+
+/// Calls `line` with the name and the value of each setting.
+pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     let span = |span: Option<Duration>, none: &str| match span {
         Some(span) => format!("{} s", span.as_secs()),
         None => none.to_owned(),
@@ -81,7 +85,6 @@ pub fn describe(config: &Config) -> String {
     }
     line("slow log", slow_log(config.slow_log));
     line("log", config.log.name().into());
-    text
 }
 
 fn slow_log(SlowLogConfig { threshold_micros, entries_max }: SlowLogConfig) -> String {
@@ -210,9 +213,32 @@ fn per_address(config: &Config) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// Ascending numbers as people write them: `0-3,8`.
+pub fn ranges(numbers: &[usize]) -> String {
+    let mut text = String::new();
+    let mut rest = numbers;
+    while let Some(&first) = rest.first() {
+        let run = rest.iter().zip(first..).take_while(|&(&number, next)| number == next).count();
+        let separator = if text.is_empty() { "" } else { "," };
+        text += &match run {
+            1 => format!("{separator}{first}"),
+            _ => format!("{separator}{first}-{}", first + run - 1),
+        };
+        rest = &rest[run..];
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_are_shown_as_ranges() {
+        assert_eq!(ranges(&[0, 1, 2, 3, 8]), "0-3,8");
+        assert_eq!(ranges(&[7]), "7");
+        assert_eq!(ranges(&[]), "");
+    }
 
     #[test]
     fn the_parts_of_memory_are_readable() {
