@@ -28,6 +28,7 @@ mod cluster_figures;
 mod commands;
 mod connections;
 mod cores;
+pub mod distribution;
 mod general;
 pub mod health;
 mod hot_keys;

@@ -6,14 +6,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use ringlane_ring::{Point, Ring};
+use ringlane::stats::distribution::{self, RingShare};
+use ringlane_ring::{Ring, RingNode};
 
 use super::all_nodes::{self, Stats};
 use super::{Target, quoted};
 use crate::cli::CliError;
-
-/// Places on the circle that are looked at, at equal distances.
-const SAMPLES: u32 = 1 << 17;
 
 /// What a node holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,29 +52,15 @@ pub(super) fn inquire(target: &Target) -> Result<String, CliError> {
 }
 
 fn parts(ring: &Ring, held: &BTreeMap<String, Held>) -> Vec<Part> {
-    let nodes = ring.nodes();
-    let (mut first, mut copies) = (vec![0u32; nodes.len()], vec![0u32; nodes.len()]);
-    for sample in 0..SAMPLES {
-        let replicas = ring.replicas(Point(sample * (u32::MAX / SAMPLES)));
-        first[usize::from(replicas[0].0)] += 1;
-        replicas.iter().for_each(|node| copies[usize::from(node.0)] += 1);
-    }
-    let weight: u32 = nodes.iter().map(|node| node.weight).sum();
-    let all_copies: u32 = copies.iter().sum();
-    let share = |part: u32, all: u32| f64::from(part) / f64::from(all);
-    let shares = first.iter().zip(&copies);
-    nodes
-        .iter()
-        .zip(shares)
-        .map(|(node, (first, copies))| Part {
-            id: node.id.to_string(),
-            weight: node.weight,
-            fair: share(node.weight, weight),
-            first: share(*first, SAMPLES),
-            copies: share(*copies, all_copies),
-            held: held.get(&*node.id).copied(),
-        })
-        .collect()
+    let part = |(node, RingShare { fair, first, copies }): (&RingNode, _)| Part {
+        id: node.id.to_string(),
+        weight: node.weight,
+        fair,
+        first,
+        copies,
+        held: held.get(&*node.id).copied(),
+    };
+    ring.nodes().iter().zip(distribution::shares(ring)).map(part).collect()
 }
 
 /// The share of all items that `part` holds, if all nodes have said what they hold.
@@ -147,7 +131,7 @@ fn json(parts: &[Part]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_ring::{RingNode, RingParameters};
+    use ringlane_ring::RingParameters;
 
     fn spread(replicas: u8, items: &[u64]) -> Vec<Part> {
         let parameters = RingParameters { replicas, ..RingParameters::default() };
