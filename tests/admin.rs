@@ -7,6 +7,8 @@ mod latency;
 mod live;
 #[path = "admin/monitoring.rs"]
 mod monitoring;
+#[path = "admin/pages.rs"]
+mod pages;
 #[path = "admin/slow_log.rs"]
 mod slow_log;
 

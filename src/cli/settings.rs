@@ -125,7 +125,7 @@ pub struct Settings {
     /// Allow unauthenticated clients on non-loopback addresses
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = NETWORK)]
     pub allow_anonymous: Option<bool>,
-    /// Serve /health, /metrics and /stats over HTTP, and accept `ringlane cluster` commands
+    /// Serve the web console, /health, /metrics and /stats over HTTP, and accept `ringlane cluster` commands
     #[arg(long, value_name = "ADDR:PORT", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub admin: Option<SocketAddress>,

@@ -1,5 +1,6 @@
-//! The admin pages over HTTP: `/health`, `/metrics` for Prometheus, `/stats` as JSON, and each of its topics
-//! as lines of text. [`steering`] takes commands about the cluster.
+//! The admin pages over HTTP: `/health`, `/metrics` for Prometheus, and each topic of `stats` as lines of
+//! text. [`reports`] has the pages of JSON, [`console`] the web page that shows them, and [`steering`] takes
+//! commands about the cluster.
 //!
 //! Served by the control executor through glommio's own sockets, so that a scrape never delays a
 //! client; the cores are queried for their statistics (see [`super::control_mesh`]). Everything
@@ -28,25 +29,32 @@ use super::process;
 use super::tls::Tls;
 use crate::config::Config;
 use crate::stats::health::{self, NodeStatus};
-use crate::stats::{self, Snapshot, Topic, json, prometheus};
+use crate::stats::{self, Snapshot, Topic, prometheus};
 use crate::steering::SteeringRequest;
 use ringlane_protocol::MemcachedCommand;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant as WallTime;
 
+mod console;
+mod errand;
+mod keys;
 mod login;
+mod meanings;
+mod reports;
 mod steering;
 mod stream;
 
+use keys::KeyPage;
 use login::Visitor;
+use reports::JsonPage;
 use stream::AdminStream;
 
 /// Maximum concurrent connections. A further one replaces the one that has been idle or slow for
 /// longest, so that held connections cannot lock out a health check.
 const CONNECTIONS_MAX: usize = 32;
-/// Descriptors needed for them: each has a second one, through which others close it, and one more
-/// may just be closing.
-pub(super) const FILES_MAX: u64 = 3 * CONNECTIONS_MAX as u64;
+/// Descriptors needed for them: each has a second one, through which others close it, a third for an
+/// [`errand`], and one more may just be closing.
+pub(super) const FILES_MAX: u64 = 4 * CONNECTIONS_MAX as u64;
 /// Connections waiting to be accepted.
 const BACKLOG: i32 = 64;
 /// Longest wait for a request's head, and for a client to receive its answer.
@@ -202,52 +210,77 @@ impl Admin {
         if let Some(command) = SteeringRequest::parse(request.target) {
             return self.steer(request, &command, visitor).await;
         }
-        let page = StatsPage::at(request.path());
-        if page.is_none() && request.path() != b"/health" {
-            let help =
-                "no such page: use /health, /metrics, /latency, /slowlog, /stats or /stats/TOPIC";
+        let Some(page) = Page::at(request.path()) else {
+            let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
-        }
-        if !matches!(request.method, Method::Get | Method::Head) {
-            let status = HttpStatus::MethodNotAllowed("GET, HEAD");
-            return HttpResponse::text(status, "only GET and HEAD are allowed");
-        }
-        let authorized = self.authorize(request, visitor, MemcachedCommand::Stats).await;
-        let Some(page) = page else { return self.health(authorized.is_ok()) };
-        if let Err(refusal) = authorized {
-            return refusal;
-        }
-        match self.mesh.collect(page.needs()).await {
-            Ok(told) => self.show(told, page),
-            Err(core) => {
-                let line = format!("core {core} did not report in time");
-                HttpResponse::text(HttpStatus::Unavailable, &line)
+        };
+        self.page(page, request, visitor).await.unwrap_or_else(|refusal| refusal)
+    }
+
+    async fn page(
+        &self,
+        page: Page,
+        request: &HttpRequest<'_>,
+        visitor: &Visitor<'_>,
+    ) -> Result<HttpResponse, HttpResponse> {
+        page.check_method(request.method)?;
+        let user = || self.authorize(request, visitor, MemcachedCommand::Stats);
+        match page {
+            Page::Console(file) => Ok(file.response()),
+            Page::Health => Ok(self.health(user().await.is_ok())),
+            Page::Ready => Ok(self.ready()),
+            Page::Stats(page) => {
+                user().await?;
+                self.with_snapshot(page.needs(), |snapshot| page.show(snapshot)).await
+            }
+            Page::Json(page) => self.report(page, request, user().await?.as_deref()).await,
+            Page::Keys(page) => {
+                keys::check_sender(request)?;
+                self.browse(page, request, user().await?.as_deref()).await
             }
         }
     }
 
     /// Load balancers need no password for the status alone.
     fn health(&self, in_detail: bool) -> HttpResponse {
-        let members = self.node.members();
-        // Until the governor has told of its cluster, this node belongs to none.
-        let members = members.as_deref().cloned().unwrap_or_default();
-        let cluster = self.node.config.cluster.as_ref();
-        let cluster = cluster.map(|cluster| (&members, cluster.replication));
-        let (status, body) = health::report(self.node.is_leaving(), cluster, self.node.clock.now());
+        let (status, body) = self.status();
         let body = if in_detail { body } else { status.page() };
         let status = match status {
             NodeStatus::Ok => HttpStatus::Ok,
             _ => HttpStatus::Unavailable,
         };
-        HttpResponse { status, content_type: "application/json", body }
+        HttpResponse { status, content_type: http::JSON, body }
     }
 
-    fn show(&self, told: Vec<CoreReport>, page: StatsPage) -> HttpResponse {
-        let node = &self.node;
+    /// The state of this node, and the page that gives the reasons.
+    fn status(&self) -> (NodeStatus, String) {
+        let members = self.node.members();
+        // Until the governor has told of its cluster, this node belongs to none.
+        let members = members.as_deref().cloned().unwrap_or_default();
+        let cluster = self.node.config.cluster.as_ref();
+        let cluster = cluster.map(|cluster| (&members, cluster.replication));
+        health::report(self.node.is_leaving(), cluster, self.node.clock.now())
+    }
+
+    /// What all cores report.
+    async fn collect(&self, request: StatsRequest) -> Result<Vec<CoreReport>, HttpResponse> {
+        self.mesh.collect(request).await.map_err(|core| {
+            let line = format!("core {core} did not report in time");
+            HttpResponse::text(HttpStatus::Unavailable, &line)
+        })
+    }
+
+    /// What `show` makes of the statistics of this moment.
+    async fn with_snapshot<T>(
+        &self,
+        request: StatsRequest,
+        show: impl FnOnce(&Snapshot<'_>) -> T,
+    ) -> Result<T, HttpResponse> {
+        let (node, told) = (&self.node, self.collect(request).await?);
         let (cores, connections): (Vec<_>, Vec<_>) =
             told.into_iter().map(|told| (*told.stats, told.connections)).unzip();
         let knobs = *node.knobs();
-        page.show(&Snapshot {
+        Ok(show(&Snapshot {
             cluster: node.members().as_deref(),
             now: node.clock.now(),
             process: &process::stats(node.clock.uptime()),
@@ -260,7 +293,45 @@ impl Admin {
             cores: &cores,
             connections: &connections.concat(),
             redis_cluster: false,
-        })
+        }))
+    }
+}
+
+/// What a path names.
+#[derive(Clone, Copy)]
+enum Page {
+    /// A file of the console. It holds no data, so that it can ask for the login.
+    Console(&'static console::File),
+    Health,
+    Ready,
+    Stats(StatsPage),
+    Json(JsonPage),
+    Keys(KeyPage),
+}
+
+impl Page {
+    /// The page at `path`, if there is one.
+    fn at(path: &[u8]) -> Option<Self> {
+        match path {
+            b"/health" => Some(Page::Health),
+            b"/ready" => Some(Page::Ready),
+            _ => (console::File::at(path).map(Page::Console))
+                .or(StatsPage::at(path).map(Page::Stats))
+                .or(JsonPage::at(path).map(Page::Json))
+                .or(KeyPage::at(path).map(Page::Keys)),
+        }
+    }
+
+    fn check_method(self, method: Method) -> Result<(), HttpResponse> {
+        let allowed = match (self, method) {
+            (_, Method::Get | Method::Head) | (Page::Keys(KeyPage::One), Method::Delete) => {
+                return Ok(());
+            }
+            (Page::Keys(KeyPage::One), _) => "GET, HEAD, DELETE",
+            _ => "GET, HEAD",
+        };
+        let help = format!("only these are allowed: {allowed}");
+        Err(HttpResponse::text(HttpStatus::MethodNotAllowed(allowed), &help))
     }
 }
 
@@ -269,8 +340,6 @@ impl Admin {
 enum StatsPage {
     /// `/metrics`
     Metrics,
-    /// `/stats`
-    All,
     /// `/latency`
     Latency,
     /// `/slowlog`
@@ -284,7 +353,6 @@ impl StatsPage {
     fn at(path: &[u8]) -> Option<Self> {
         match path {
             b"/metrics" => Some(StatsPage::Metrics),
-            b"/stats" => Some(StatsPage::All),
             b"/latency" => Some(StatsPage::Latency),
             b"/slowlog" => Some(StatsPage::SlowLog),
             b"/stats/" => None,
@@ -299,7 +367,7 @@ impl StatsPage {
     /// What it shows of the cores.
     fn needs(self) -> StatsRequest {
         match self {
-            StatsPage::All | StatsPage::Topic(Topic::Connections) => StatsRequest::Connections,
+            StatsPage::Topic(Topic::Connections) => StatsRequest::Connections,
             _ => StatsRequest::Totals,
         }
     }
@@ -307,9 +375,8 @@ impl StatsPage {
     fn show(self, snapshot: &Snapshot<'_>) -> HttpResponse {
         let (content_type, body) = match self {
             StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot)),
-            StatsPage::All => ("application/json", json::render(snapshot)),
-            StatsPage::Latency => ("application/json", stats::latency::page(snapshot)),
-            StatsPage::SlowLog => ("application/json", stats::slow_log::page(snapshot)),
+            StatsPage::Latency => (http::JSON, stats::latency::page(snapshot)),
+            StatsPage::SlowLog => (http::JSON, stats::slow_log::page(snapshot)),
             StatsPage::Topic(topic) => (http::PLAIN_TEXT, stats::lines(topic, snapshot)),
         };
         HttpResponse { status: HttpStatus::Ok, content_type, body }

@@ -12,13 +12,16 @@ use event_listener::Event;
 use futures_lite::future::or;
 use glommio::sync::Semaphore;
 
-use super::core_message::{CoreEvent, CoreMessage, CoreQuery, CoreReply};
+use super::core_message::{ClientsQuery, CoreEvent, CoreMessage, CoreQuery, CoreReply, Slice};
 use super::mesh::MessageLane;
 use super::node::Node;
 use crate::stats::{ConnectionStats, CoreStats};
+use ringlane_protocol::resp::ClientAction;
 
 /// Longest wait for the statistics of all cores.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// Clients that are described, of all cores together; each core ends the slice that reaches its part.
+const CLIENTS_MAX: usize = 1024;
 
 /// The control executor's lanes to all cores.
 pub(super) struct ControlMesh {
@@ -40,6 +43,8 @@ pub(super) enum StatsRequest {
     Totals,
     /// Those of each core and connection.
     Connections,
+    /// Those of each core, and what CLIENT LIST says of about [`CLIENTS_MAX`] connections.
+    Clients,
 }
 
 /// The statistics of a core.
@@ -49,6 +54,8 @@ pub(super) struct CoreReport {
     pub stats: Box<CoreStats>,
     /// Its connections, if requested.
     pub connections: Vec<ConnectionStats>,
+    /// A line for each of its first clients, if requested.
+    pub clients: Vec<String>,
 }
 
 /// Statistics on their way.
@@ -144,6 +151,9 @@ impl ControlMesh {
         if request == StatsRequest::Connections {
             queries.push(CoreQuery::Connections { from: 0 });
         }
+        if request == StatsRequest::Clients {
+            queries.push(clients_from(0));
+        }
         let number = self.begin_collection(queries.len() as u32);
         for core in 0..self.node.config.core_count() {
             for query in &queries {
@@ -186,10 +196,25 @@ impl ControlMesh {
                     return self.send(core, CoreMessage::Query(number, query));
                 }
             }
+            CoreReply::Slice(Slice { bytes, next, .. }) => {
+                report.clients.extend(String::from_utf8_lossy(&bytes).lines().map(String::from));
+                let has_room = report.clients.len() < CLIENTS_MAX / self.node.config.core_count();
+                if let Some(from) = next.filter(|_| has_room) {
+                    return self
+                        .send(core, CoreMessage::Query(number, clients_from(from as usize)));
+                }
+            }
             reply => unreachable!("not asked for: {reply:?}"),
         }
         collection.awaited[core] -= 1;
     }
+}
+
+/// Asks a core to describe its clients, from a slot on.
+fn clients_from(from: usize) -> CoreQuery {
+    let (action, filter) = (ClientAction::List, Arc::default());
+    // No client has a negative number.
+    CoreQuery::Clients(ClientsQuery { action, filter, asker: -1, from })
 }
 
 #[cfg(test)]

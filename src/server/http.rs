@@ -6,6 +6,7 @@
 use std::fmt::Write;
 
 use base64ct::{Base64, Encoding};
+use percent_encoding::percent_decode;
 use zeroize::Zeroizing;
 
 /// Longest head of a request in bytes; a longer one is answered 431.
@@ -14,15 +15,25 @@ pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
 /// Media type of text for people.
 pub(super) const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
+/// Media type of JSON.
+pub(super) const JSON: &str = "application/json";
+
+/// What browsers are told with every response. Names of keys and clients are chosen by strangers, so nothing runs
+/// but the console's own files, no text becomes markup, and no other site embeds or frames a page.
+const BROWSER_RULES: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; \
+    style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+    frame-ancestors 'none'; require-trusted-types-for 'script'\r\n\
+    X-Content-Type-Options: nosniff\r\nCross-Origin-Resource-Policy: same-origin\r\n";
+
 /// Status of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HttpStatus {
     /// 200.
     Ok,
-    /// 400: this is not HTTP/1.
+    /// 400: this is not HTTP/1, or a parameter is wrong.
     BadRequest,
-    /// 401: the client has to log in.
-    Unauthorized,
+    /// 401: the client has to log in, by the scheme that is named.
+    Unauthorized(&'static str),
     /// 403: not for this client.
     Forbidden,
     /// 404: no such page.
@@ -44,7 +55,7 @@ impl HttpStatus {
         match self {
             HttpStatus::Ok => "200 OK",
             HttpStatus::BadRequest => "400 Bad Request",
-            HttpStatus::Unauthorized => "401 Unauthorized",
+            HttpStatus::Unauthorized(_) => "401 Unauthorized",
             HttpStatus::Forbidden => "403 Forbidden",
             HttpStatus::NotFound => "404 Not Found",
             HttpStatus::MethodNotAllowed(_) => "405 Method Not Allowed",
@@ -65,6 +76,8 @@ pub(super) enum Method {
     Head,
     /// A command.
     Post,
+    /// Removes a key.
+    Delete,
     /// Any other, which no page supports.
     Other,
 }
@@ -80,6 +93,9 @@ pub(super) struct HttpRequest<'b> {
     pub authorization: Option<&'b [u8]>,
     /// Whether a web page sends it: browsers name its origin.
     pub has_origin: bool,
+    /// Whether it has the field `Ringlane-Console`. A browser lets a page of another origin send that only after
+    /// the server has agreed, which this one never does.
+    pub is_from_console: bool,
     /// Whether the client may send another request on the connection.
     pub keep_alive: bool,
     /// Length of the head in bytes.
@@ -90,6 +106,15 @@ impl<'b> HttpRequest<'b> {
     /// The path, without a query.
     pub(super) fn path(&self) -> &'b [u8] {
         self.target.split(|&byte| byte == b'?').next().unwrap_or(self.target)
+    }
+
+    /// The value of a parameter of the query, without its percent-encoding. A `+` stands for itself.
+    pub(super) fn parameter(&self, name: &str) -> Option<Vec<u8>> {
+        let query = self.target.get(self.path().len() + 1..)?;
+        let mut pairs = query.split(|&byte| byte == b'&');
+        let value =
+            pairs.find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+        Some(percent_decode(value).collect())
     }
 
     /// `USER:PASSWORD`, as the scheme Basic (RFC 7617) encodes it or as a Bearer token (RFC 6750).
@@ -162,10 +187,18 @@ fn request_line(line: &[u8]) -> Result<HttpRequest<'_>, HttpStatus> {
         b"GET" => Method::Get,
         b"HEAD" => Method::Head,
         b"POST" => Method::Post,
+        b"DELETE" => Method::Delete,
         _ => Method::Other,
     };
-    let (authorization, has_origin, head_bytes) = (None, false, 0);
-    Ok(HttpRequest { method, target, authorization, has_origin, keep_alive, head_bytes })
+    Ok(HttpRequest {
+        method,
+        target,
+        authorization: None,
+        has_origin: false,
+        is_from_console: false,
+        keep_alive,
+        head_bytes: 0,
+    })
 }
 
 /// `Name: value`; evaluates the fields that say who asks and whether the connection stays open.
@@ -191,6 +224,7 @@ fn header<'b>(field: &'b [u8], request: &mut HttpRequest<'b>) -> Result<(), Http
         request.authorization = Some(value);
     }
     request.has_origin |= name.eq_ignore_ascii_case(b"origin");
+    request.is_from_console |= name.eq_ignore_ascii_case(b"ringlane-console");
     Ok(())
 }
 
@@ -214,12 +248,12 @@ impl HttpResponse {
     /// The bytes to send; without the body if only the head was requested.
     pub(super) fn bytes(&self, head_only: bool, keep_alive: bool) -> Vec<u8> {
         let Self { status, content_type, body } = self;
-        let mut text = String::with_capacity(256 + body.len());
+        let mut text = String::with_capacity(512 + body.len());
         let connection = if keep_alive { "keep-alive" } else { "close" };
         write!(
             text,
             "HTTP/1.1 {}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\
-             Cache-Control: no-store\r\nConnection: {connection}\r\n",
+             Cache-Control: no-store\r\n{BROWSER_RULES}Connection: {connection}\r\n",
             status.line(),
             body.len()
         )
@@ -227,8 +261,9 @@ impl HttpResponse {
         if let HttpStatus::MethodNotAllowed(allowed) = status {
             write!(text, "Allow: {allowed}\r\n").expect("a string takes everything");
         }
-        if *status == HttpStatus::Unauthorized {
-            text.push_str("WWW-Authenticate: Basic realm=\"ringlane\", charset=\"UTF-8\"\r\n");
+        if let HttpStatus::Unauthorized(scheme) = status {
+            write!(text, "WWW-Authenticate: {scheme} realm=\"ringlane\", charset=\"UTF-8\"\r\n")
+                .expect("a string takes everything");
         }
         text.push_str("\r\n");
         if !head_only {
@@ -290,6 +325,14 @@ mod tests {
         assert_eq!((found.authorization, found.has_origin), (Some(&b"Some one"[..]), false));
         let found = request("POST / HTTP/1.1\r\nOrigin: http://a.example\r\n\r\n");
         assert_eq!((found.authorization, found.has_origin), (None, true));
+    }
+
+    #[test]
+    fn a_parameter_is_found_by_its_whole_name_and_decoded() {
+        let found = request("GET /key?keys=no&key=a%26b+%ff=&db= HTTP/1.1\r\n\r\n");
+        assert_eq!(found.parameter("key").as_deref(), Some(&b"a&b+\xff="[..]));
+        assert_eq!((found.parameter("db"), found.parameter("ey")), (Some(Vec::new()), None));
+        assert_eq!(request("GET /key HTTP/1.1\r\n\r\n").parameter("key"), None);
     }
 
     #[test]

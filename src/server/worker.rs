@@ -436,7 +436,7 @@ impl Worker {
         }
     }
 
-    fn open(&mut self, socket: OwnedFd, kind: ListenerKind, share: Option<Box<QuotaShare>>) {
+    fn open(&mut self, socket: OwnedFd, kind: ListenerKind, share: Option<Box<QuotaShare>>) -> u32 {
         let CoreState { connections, memory, now, node, .. } = &mut self.core;
         let tls = node.tls.as_ref();
         let connection = connections
@@ -449,6 +449,7 @@ impl Worker {
         if let Some(share) = share {
             self.core.meter_address(token.index, *share);
         }
+        token.index
     }
 
     /// Handles messages of other cores. False if there were none.
@@ -471,7 +472,11 @@ impl Worker {
 
     fn message(&mut self, from: u32, message: CoreMessage) {
         match message {
-            CoreMessage::Connection(socket, kind, share) => self.open(socket, kind, share),
+            CoreMessage::Connection(socket, kind, share) => _ = self.open(socket, kind, share),
+            CoreMessage::Errand(socket, kind, user) => {
+                let index = self.open(socket, kind, None);
+                self.core.begin_as(index, [&*user]);
+            }
             CoreMessage::Query(number, query) => {
                 let reply = self.core.answer_query(query);
                 self.mesh.send(from, CoreMessage::Reply(number, reply));

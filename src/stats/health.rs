@@ -32,7 +32,8 @@ impl NodeStatus {
         format!("{{\"status\":\"{}\"}}\n", self.name())
     }
 
-    fn name(self) -> &'static str {
+    /// Its name on the pages.
+    pub fn name(self) -> &'static str {
         match self {
             NodeStatus::Ok => "ok",
             NodeStatus::Forming => "forming",

@@ -58,7 +58,8 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     }
 }
 
-pub(super) fn url_encoded(key: &[u8]) -> String {
+/// A key in printable characters: other bytes, and `%`, are percent-encoded.
+pub fn url_encoded(key: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let mut shown = String::with_capacity(key.len());
     for &byte in key {

@@ -7,9 +7,13 @@ use std::fmt::Write;
 
 use super::{Snapshot, Topic, render as render_topic};
 
+/// The version of the admin port's pages of JSON, which each gives as `schema`. It rises when a field is removed
+/// or changes its meaning, not when one is added.
+pub const SCHEMA: u32 = 1;
+
 /// Topics of the object with their names. Sizes are omitted, since counting them means visiting
 /// every item.
-const TOPICS: [(&str, Topic); 7] = [
+pub const TOPICS: [(&str, Topic); 7] = [
     ("general", Topic::General),
     ("settings", Topic::Settings),
     ("items", Topic::Items),
@@ -19,12 +23,12 @@ const TOPICS: [(&str, Topic); 7] = [
     ("cluster", Topic::Cluster),
 ];
 
-/// Renders all topics.
-pub fn render(snapshot: &Snapshot<'_>) -> String {
+/// Renders some of [`TOPICS`].
+pub fn render(topics: &[(&str, Topic)], snapshot: &Snapshot<'_>) -> String {
     let mut text = String::with_capacity(16 << 10);
-    for (number, (name, topic)) in TOPICS.into_iter().enumerate() {
-        text.push_str(if number == 0 { "{" } else { "},\n" });
-        write!(text, "\"{name}\":{{").expect("a string takes everything");
+    write!(text, "{{\"schema\":{SCHEMA}").expect("a string takes everything");
+    for &(name, topic) in topics {
+        write!(text, ",\n\"{name}\":{{").expect("a string takes everything");
         let mut first = true;
         render_topic(topic, snapshot, &mut |name, value| {
             text.push_str(if first { "\n" } else { ",\n" });
@@ -34,13 +38,14 @@ pub fn render(snapshot: &Snapshot<'_>) -> String {
             let value = value.to_string();
             if is_number(&value) { text.push_str(&value) } else { string(&mut text, &value) }
         });
+        text.push('}');
     }
-    text.push_str("}}\n");
+    text.push_str("}\n");
     text
 }
 
 /// Whether `text` is a JSON number: digits, optionally a fraction, no leading zeros.
-fn is_number(text: &str) -> bool {
+pub fn is_number(text: &str) -> bool {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     digits(whole) && digits(fraction) && (whole == "0" || !whole.starts_with('0'))

@@ -78,7 +78,7 @@ pub fn page(snapshot: &Snapshot<'_>) -> String {
         fields
     });
     let page = json!({
-        "schema": 1,
+        "schema": super::json::SCHEMA,
         "windows": windows.collect::<Map<String, Value>>(),
         "commands": commands.collect::<Vec<_>>(),
         "untimed_calls": snapshot.sum(|core| core.latency.untimed),

@@ -46,6 +46,7 @@ pub use cluster_figures::{CoreClusterStats, LinkCounters};
 pub use connections::{
     ConnectionAddress, ConnectionState, ConnectionStats, render as render_connections,
 };
+pub use hot_keys::url_encoded;
 
 counters! {
     /// Connection events of one core since startup or since `stats reset`.

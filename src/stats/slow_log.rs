@@ -70,7 +70,7 @@ pub fn page(snapshot: &Snapshot<'_>) -> String {
         let fields = fields(entry).chain([("id", id.into())]);
         fields.map(|(name, value)| (name.into(), value)).collect::<Map<String, Value>>()
     });
-    let mut page = json!({ "schema": 1, "entries": entries.collect::<Vec<_>>() });
+    let mut page = json!({ "schema": super::json::SCHEMA, "entries": entries.collect::<Vec<_>>() });
     summary(snapshot).into_iter().for_each(|(name, value)| page[name] = value);
     format!("{page}\n")
 }

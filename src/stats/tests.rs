@@ -362,9 +362,9 @@ fn json_has_every_topic_with_its_names() {
     with_snapshot(
         |cores| busy_cores(cores),
         |snapshot| {
-            let text = json::render(snapshot);
+            let text = json::render(&json::TOPICS, snapshot);
             for part in [
-                "{\"general\":{\n\"pid\":42,",
+                "{\"schema\":1,\n\"general\":{\n\"pid\":42,",
                 "\"version\":\"",
                 "\"settings\":{",
                 "\"domain_socket\":\"NULL\"",

@@ -4,6 +4,7 @@ mod admin;
 #[path = "../support/authority.rs"]
 mod authority;
 mod binary;
+mod console;
 mod http;
 mod quotas;
 #[path = "../support/mod.rs"]

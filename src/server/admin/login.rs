@@ -12,8 +12,9 @@ use super::Admin;
 use crate::server::audit::AuditEvent;
 use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
 use ringlane_protocol::MemcachedCommand;
+use ringlane_types::command::CommandSpec;
 use ringlane_types::log_limiter::LogKind;
-use ringlane_types::users::{Credentials, User};
+use ringlane_types::users::{Credentials, LoginRefusal, User};
 
 /// What its connection tells about a client.
 pub(super) struct Visitor<'c> {
@@ -25,7 +26,8 @@ pub(super) struct Visitor<'c> {
 }
 
 impl Admin {
-    /// Checks that a request comes from a user with the right to `command`, if there are users.
+    /// Checks that a request comes from a user with the right to `command`, and returns that user. `None` on a
+    /// node without users.
     ///
     /// # Errors
     /// The refusal.
@@ -34,53 +36,59 @@ impl Admin {
         request: &HttpRequest<'_>,
         visitor: &Visitor<'_>,
         command: MemcachedCommand,
-    ) -> Result<(), HttpResponse> {
+    ) -> Result<Option<Arc<User>>, HttpResponse> {
         if self.node.config.auth_file.is_none() {
-            return Ok(());
+            return Ok(None);
         }
         let certified = |name: &String| self.node.logins()?.users().named(name.as_bytes()).cloned();
-        let user = match request.login() {
-            Some(login) => self.log_in(&login, visitor.address).await,
-            None => visitor.names.iter().find_map(certified),
-        };
         let help = "log in as a user of this node, by Basic or by Bearer USER:PASSWORD";
-        let user = user.ok_or_else(|| HttpResponse::text(HttpStatus::Unauthorized, help))?;
-        let spec = command.spec();
+        let user = match request.login() {
+            Some(login) => {
+                self.log_in(&login, visitor.address).await.map_err(LoginRefusal::sentence)
+            }
+            None => visitor.names.iter().find_map(certified).ok_or(help),
+        };
+        // Browsers answer Basic with a dialog of their own, and remember the password until they are closed.
+        let scheme = if request.is_from_console { "Bearer" } else { "Basic" };
+        let user = user.map_err(|why| HttpResponse::text(HttpStatus::Unauthorized(scheme), why))?;
+        self.check_right(&user, command.spec())?;
+        Ok(Some(user))
+    }
+
+    /// Checks that `user` has the right to a command.
+    ///
+    /// # Errors
+    /// The refusal, which has been counted, logged and audited.
+    pub(super) fn check_right(&self, user: &User, spec: &CommandSpec) -> Result<(), HttpResponse> {
         user.rights().check_command(spec.name, spec.categories).map_err(|denial| {
             let event =
                 AuditEvent { reason: denial.name(), command: spec.name, user: user.name.clone() };
             self.node.audit().note(event, 1, self.node.clock.now());
             self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
-            let line = format_args!(
-                "refused {} of user {} on the admin port",
-                spec.name,
-                user.name.escape_ascii()
-            );
+            let (name, rule) = (user.name.escape_ascii(), spec.name.to_ascii_lowercase());
+            let line = format_args!("refused {} of user {name} on the admin port", spec.name);
             self.node.log(Level::Warn, LogKind::Denial, &user.name, line);
-            HttpResponse::text(
-                HttpStatus::Forbidden,
-                &format!("this needs the rule +{}", spec.name),
-            )
+            let why = format!("user {name} lacks a right: this needs the rule +{rule}");
+            HttpResponse::text(HttpStatus::Forbidden, &why)
         })
     }
 
     /// The user of `USER:PASSWORD`, or of the default user's password alone.
-    async fn log_in(&self, login: &[u8], source: IpAddr) -> Option<Arc<User>> {
+    async fn log_in(&self, login: &[u8], source: IpAddr) -> Result<Arc<User>, LoginRefusal> {
         let credentials = Credentials::of_login(login);
         let node = &self.node;
-        let mut outcome = node.logins()?.check(&credentials, Some(source), node.clock.now());
+        let logins = || node.logins().expect("the node has users");
+        let mut outcome = logins().check(&credentials, Some(source), node.clock.now());
         if outcome.is_none() {
             node.verification_wanted.notify_one();
             let attempt = credentials.attempt();
-            let verified = || node.logins()?.outcome(&attempt);
+            let verified = || logins().outcome(&attempt);
             self.mesh.until(|| verified().is_some()).await;
             outcome = verified();
         }
-        outcome?
-            .inspect_err(|why| {
-                node.admin_auth_errors.fetch_add(1, Ordering::Relaxed);
-                node.note_refused_login(credentials.user, Some(source), *why);
-            })
-            .ok()
+        outcome.unwrap_or(Err(LoginRefusal::Busy)).inspect_err(|why| {
+            node.admin_auth_errors.fetch_add(1, Ordering::Relaxed);
+            node.note_refused_login(credentials.user, Some(source), *why);
+        })
     }
 }

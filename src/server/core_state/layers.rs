@@ -82,9 +82,19 @@ impl CoreState {
     fn on_established(&mut self, index: u32, established: &Established) {
         self.counters.tls_handshakes += 1;
         self.counters.tls_resumptions += u64::from(established.is_resumed);
-        let user = |name: &String| self.node.logins()?.users().named(name.as_bytes()).cloned();
-        if let Some(user) = established.user_names.iter().find_map(user) {
+        self.begin_as(index, established.user_names.iter().map(String::as_bytes));
+    }
+
+    /// Logs in a client that has asked nothing yet, as the first user who has one of the names that it has proved.
+    pub(in crate::server) fn begin_as<'n>(
+        &mut self,
+        index: u32,
+        names: impl IntoIterator<Item = &'n [u8]>,
+    ) {
+        let user = |name| self.node.logins()?.users().named(name).cloned();
+        if let Some(user) = names.into_iter().find_map(user) {
             if self.meter_user(index, &user).is_err() {
+                self.mark_dirty(index);
                 return self.connections.at(index).life.advance(Life::Draining);
             }
             let connection = self.connections.at(index);

@@ -12,6 +12,7 @@ use crate::steering::{SteeringCommand, SteeringRequest};
 use ringlane_cluster::governor::{GovernorEvent, SteeringRefusal};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
+use ringlane_cluster::view::View;
 use ringlane_ring::WEIGHT_MAX;
 
 /// Longest wait for a decision of the members; a change that they put off takes effect later.
@@ -95,6 +96,11 @@ impl ClusterDriver {
             true => format!("{node} is the first replica of all its keys"),
             false => format!("{node} will be promoted after the change that is under way"),
         })
+    }
+
+    /// The roster with its ring, once there is a cluster.
+    pub(crate) fn view(&self) -> Option<Arc<View>> {
+        self.state.borrow().governor.view().cloned()
     }
 
     /// The cluster's keys as they are now, if it has any.

@@ -1,0 +1,72 @@
+//! The web console: the files of one page, which shows the pages of JSON (`docs/console.md`).
+//!
+//! They are served as they are written, without a build step, and to anybody: they hold no data, and it is the page
+//! that asks for the login. Refused: a session with a cookie. It could outlive its user, and browsers would send it
+//! for other sites. The page keeps the password in its memory and sends it with each request, as any client does.
+
+use crate::server::http::{HttpResponse, HttpStatus};
+
+const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// A file of the console.
+pub(super) struct File {
+    path: &'static str,
+    content_type: &'static str,
+    text: &'static str,
+}
+
+macro_rules! file {
+    ($name:literal, $content_type:expr) => {
+        File {
+            path: concat!("/console/", $name),
+            content_type: $content_type,
+            text: include_str!(concat!("console/", $name)),
+        }
+    };
+}
+
+static FILES: &[File] = &[
+    File { path: "/", ..file!("index.html", HTML) },
+    file!("style.css", "text/css; charset=utf-8"),
+    file!("icon.svg", "image/svg+xml"),
+    file!("main.js", SCRIPT),
+    file!("api.js", SCRIPT),
+    file!("dom.js", SCRIPT),
+    file!("format.js", SCRIPT),
+    file!("plot.js", SCRIPT),
+    file!("overview.js", SCRIPT),
+    file!("latency.js", SCRIPT),
+    file!("lists.js", SCRIPT),
+    file!("cluster.js", SCRIPT),
+    file!("keys.js", SCRIPT),
+];
+
+impl File {
+    /// The file at `path`, if there is one.
+    pub(super) fn at(path: &[u8]) -> Option<&'static Self> {
+        FILES.iter().find(|file| file.path.as_bytes() == path)
+    }
+
+    /// The response that carries it.
+    pub(super) fn response(&self) -> HttpResponse {
+        let (content_type, body) = (self.content_type, self.text.into());
+        HttpResponse { status: HttpStatus::Ok, content_type, body }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_console_is_small_makes_no_markup_of_text_and_names_no_other_site() {
+        assert!(FILES.iter().map(|file| file.text.len()).sum::<usize>() < 200_000);
+        for File { path, text, .. } in FILES {
+            let text = text.replace("http://www.w3.org/2000/svg", "");
+            for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "eval(", "://"] {
+                assert!(!text.contains(word), "{word} in {path}");
+            }
+        }
+    }
+}

@@ -1,0 +1,128 @@
+// The cluster as this node sees it: the ring, the members, and what is being copied here.
+
+import { ask } from "./api.js";
+import { badge, card, el, empty, field, hint, meter, svg, swatch, table, textInput, tiles } from "./dom.js";
+import { bytes, count, exact, keyParameter, percent, span } from "./format.js";
+
+const STATES = { alive: "good", suspect: "warn", dead: "bad" };
+
+/** A part of a circle; `from` and `length` are shares of it, clockwise from the top. */
+function arc(radius, width, from, length, attributes, ...children) {
+  const dashes = { pathLength: 1, "stroke-dasharray": `${length} 1`, transform: `rotate(${360 * from - 90})` };
+  return svg("circle", { r: radius, "stroke-width": width, ...dashes, ...attributes }, ...children);
+}
+
+/** The ring: outside each node's share in one piece, inside where its keys lie. */
+function drawRing({ nodes, owners }, members, point) {
+  const state = (node) => members.find((member) => member.id === node.id)?.state ?? "dead";
+  const looks = nodes.map((node, series) => ({ series, class: state(node) === "alive" ? "" : "away" }));
+  const parts = [];
+  let from = 0;
+  nodes.forEach((node, at) => {
+    const title = svg("title", {}, `${node.id}: ${state(node)}, ${percent(node.keys)} of the keys`);
+    parts.push(arc(132, 26, from, Math.max(0, node.keys - (nodes.length > 1 ? 0.004 : 0)), looks[at], title));
+    from += node.keys;
+  });
+  for (let start = 0, end = 1; start < owners.length; start = end++) {
+    while (owners[end] === owners[start]) end++;
+    parts.push(arc(106, 12, start / owners.length, (end - start) / owners.length, looks[owners[start]]));
+  }
+  if (point !== null) {
+    parts.push(svg("path", { class: "pointer", d: "M0,-98l7,15h-14z", transform: `rotate(${(360 * point) / 2 ** 32})` }));
+  }
+  const alive = members.filter((member) => member.state === "alive").length;
+  parts.push(svg("text", { y: 2 }, `${alive} of ${members.length}`), svg("text", { class: "small", y: 22 }, "members alive"));
+  return parts;
+}
+
+function dataBadge(member, epoch) {
+  if (member.roster === "none") return badge("not on the ring");
+  if (member.roster === "replaced") return badge("replaced");
+  if (member.state === "dead") return badge("unknown");
+  return member.settled >= epoch ? badge("complete", "good") : badge("copying", "warn");
+}
+
+function memberTable() {
+  const name = (it) => [it.series >= 0 && swatch(it.series), it.id, it.isThis && el("span", { class: "hint" }, " (this node)")];
+  return table([
+    ["Node", name],
+    ["State", (it) => badge(it.state, STATES[it.state])],
+    ["Data", (it) => dataBadge(it, it.clusterEpoch)],
+    ["Address", (it) => (it.zone ? `${it.address}, zone ${it.zone}` : it.address)],
+    ["Weight", (it) => it.weight, "number"],
+    ["Keys", (it) => percent(it.keys), "number"],
+    ["Copies", (it) => percent(it.copies), "number"],
+  ], "No member is known yet.");
+}
+
+/** What is being copied here. The node does not say when a transfer began, so progress is that since it was seen. */
+function transfers() {
+  const node = el("div", { class: "stack" });
+  let before = Infinity;
+  function show({ arriving_share: share, transfer_bytes_left: left, filled_bytes: filled, handed_bytes: handed }) {
+    before = share === 0 ? filled : Math.min(before, filled);
+    const done = filled - before;
+    const progress = `${percent(share)} of the ring is being copied to this node: about ${bytes(left)} are left, and ${bytes(done)} have come while you watched.`;
+    node.replaceChildren(
+      ...(share === 0 ? [el("p", {}, "Nothing is being copied to this node.")] : [el("p", {}, progress), meter(done / (done + left))]),
+      hint(`${bytes(filled)} received and ${bytes(handed)} handed over since the node started.`),
+    );
+  }
+  return { node, show };
+}
+
+/** A form that says which nodes keep a key, and calls `found` with its point. */
+function keyFinder(found) {
+  const input = textInput({ required: "" });
+  const answer = el("p", { role: "status" });
+  async function find(event) {
+    event.preventDefault();
+    try {
+      const { replicas, point } = await ask(`cluster/ring?key=${keyParameter(input.value)}`);
+      answer.textContent = `Kept by ${replicas.join(", ")}.`;
+      found(point);
+    } catch (refusal) {
+      answer.textContent = refusal.message;
+    }
+  }
+  return [el("form", { class: "row", onsubmit: find }, field("Where is a key?", input), el("button", {}, "Find")), answer];
+}
+
+export function cluster(who) {
+  if (who.node_id === null) {
+    return { nodes: [card("Cluster", null, empty("This node is standalone. With --cluster-listen it founds or joins a cluster."))] };
+  }
+  let [status, point] = [null, null];
+  let ring = { epoch: 0, nodes: [], owners: [] };
+  const [figures, members, copying] = [tiles(), memberTable(), transfers()];
+  const picture = svg("svg", { class: "ring", viewBox: "-150 -150 300 300", role: "img", "aria-label": "The ring" });
+  const draw = () => picture.replaceChildren(...drawRing(ring, status?.members ?? [], point));
+
+  async function refresh() {
+    const latest = await ask("cluster/status");
+    if (!latest.cluster_enabled) return;
+    if (latest.epoch > 0 && latest.epoch !== ring.epoch) ring = await ask("cluster/distribution");
+    status = latest;
+    figures.show([
+      ["Cluster", status.cluster_name, status.awaits ?? `epoch ${status.epoch}`],
+      ["Copies of each key", status.replicas, `${status.write_quorum} for a write, ${status.read_quorum} for a read`],
+      ["Writes for absent nodes", count(status.hints), status.hints ? `the oldest is ${span(status.replication_lag)} old` : "none is waiting"],
+      ["Quorum failures", exact(status.quorum_failures), "requests with too few replicas"],
+    ]);
+    members.show(status.members.map((member) => {
+      const series = ring.nodes.findIndex((node) => node.id === member.id);
+      return { ...ring.nodes[series], ...member, series, isThis: member.id === who.node_id, clusterEpoch: status.epoch };
+    }));
+    copying.show(status);
+    draw();
+  }
+
+  const finder = keyFinder((found) => {
+    point = found;
+    draw();
+  });
+  const left = card("Ring", "Outside, each node's share of the keys. Inside, where they lie. Pale nodes do not answer.", picture, finder);
+  const about = "Keys: those of which it is the first replica. Copies: its share of all copies.";
+  const right = el("div", { class: "stack" }, card("Members", about, members.node), card("Transfers", null, copying.node));
+  return { nodes: [figures.node, el("div", { class: "split" }, left, right)], refresh };
+}

@@ -1,0 +1,142 @@
+//! Commands that the admin port has a core perform for a user, over a connection of its own.
+//!
+//! A core gets one end of a pair of sockets and serves it like a client that has logged in. So rights, quotas, the
+//! audit log and the way to other cores and nodes are those of every client. Refused: a way to the items for the
+//! admin port alone, which would have to repeat all of that.
+
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::Ordering;
+
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use glommio::net::TcpStream;
+
+use super::Admin;
+use crate::server::core_message::CoreMessage;
+use crate::server::glommio_fd;
+use crate::server::http::{HttpResponse, HttpStatus};
+use ringlane_types::users::User;
+
+/// Longest answer in bytes; a longer one ends the errand.
+const ANSWER_BYTES_MAX: usize = 256 << 10;
+
+/// A connection to a core, logged in as a user. Dropping it closes it.
+pub(super) struct Errand(TcpStream);
+
+/// An answer in Redis' protocol.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Told {
+    Number(i64),
+    /// A word or a value; empty for one that does not exist.
+    Bytes(Vec<u8>),
+    List(Vec<Told>),
+    Error(String),
+}
+
+impl Admin {
+    /// Opens a connection for `user`, which counts against the node's limit and the user's quota.
+    ///
+    /// # Errors
+    /// The refusal, if there is no room for it.
+    pub(super) fn errand(&self, user: &User) -> Result<Errand, HttpResponse> {
+        let (node, kind) = (&self.node, self.node.config.unix_kind());
+        let pair = UnixStream::pair().ok().filter(|_| node.admit(kind));
+        let (near, far) = pair.ok_or_else(|| unavailable("the node has too many connections"))?;
+        let core = node.least_loaded_core(0);
+        node.cores[core].connections.fetch_add(1, Ordering::Relaxed);
+        self.mesh.send(core, CoreMessage::Errand(far.into(), kind, user.name.clone()));
+        Ok(Errand(glommio_fd::stream(near.into())))
+    }
+}
+
+impl Errand {
+    /// The answer to a command of Redis.
+    ///
+    /// # Errors
+    /// The refusal: 403 if the user lacks a right, 400 for a wrong argument, 503 for any other failure.
+    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Told, HttpResponse> {
+        let mut command = format!("*{}\r\n", words.len()).into_bytes();
+        for word in words {
+            command.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+        }
+        let closed =
+            || unavailable("the user has too many connections or requests, or has changed");
+        self.0.write_all(&command).await.map_err(|_| closed())?;
+        let (mut input, mut buffer) = (Vec::new(), vec![0; 32 << 10]);
+        while input.len() <= ANSWER_BYTES_MAX {
+            let bytes = self.0.read(&mut buffer).await.ok().filter(|bytes| *bytes > 0);
+            input.extend_from_slice(&buffer[..bytes.ok_or_else(closed)?]);
+            match Told::read(&mut &input[..]) {
+                Some(Told::Error(line)) => return Err(refusal(&line)),
+                Some(told) => return Ok(told),
+                None => {}
+            }
+        }
+        Err(unavailable("the answer is too long to be shown"))
+    }
+}
+
+impl Told {
+    /// Takes an answer from the start of `input`, which a core has written; `None` while it is incomplete.
+    fn read(input: &mut &[u8]) -> Option<Self> {
+        let end = memchr::memmem::find(input, b"\r\n")?;
+        let (kind, line) = input.split_off(..end + 2)?[..end].split_first()?;
+        let number = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
+        Some(match kind {
+            b':' => Told::Number(number()?),
+            b'+' => Told::Bytes(line.into()),
+            b'$' => match usize::try_from(number()?) {
+                Ok(bytes) => Told::Bytes(input.split_off(..bytes + 2)?[..bytes].into()),
+                Err(_) => Told::Bytes(Vec::new()),
+            },
+            b'*' => Told::List((0..number()?).map(|_| Self::read(input)).collect::<Option<_>>()?),
+            _ => Told::Error(String::from_utf8_lossy(line).into()),
+        })
+    }
+
+    /// The number that it is, if it is one.
+    pub(super) fn number(&self) -> Option<i64> {
+        if let Told::Number(number) = self { Some(*number) } else { None }
+    }
+
+    /// The word or value that it is, or nothing.
+    pub(super) fn bytes(&self) -> &[u8] {
+        if let Told::Bytes(bytes) = self { bytes } else { &[] }
+    }
+
+    /// The list that it is, or an empty one.
+    pub(super) fn list(&self) -> &[Told] {
+        if let Told::List(list) = self { list } else { &[] }
+    }
+}
+
+fn refusal(error: &str) -> HttpResponse {
+    match error.split_once(' ') {
+        Some(("NOPERM" | "NOAUTH", why)) => HttpResponse::text(HttpStatus::Forbidden, why),
+        Some(("ERR", why)) if why.starts_with("invalid") => {
+            HttpResponse::text(HttpStatus::BadRequest, why)
+        }
+        _ => unavailable(error),
+    }
+}
+
+/// A 503 with this reason.
+pub(super) fn unavailable(why: &str) -> HttpResponse {
+    HttpResponse::text(HttpStatus::Unavailable, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_read_only_when_it_is_whole() {
+        let answer = b"*4\r\n$4\r\n\r\n:1\r\n*1\r\n:-2\r\n+list\r\n$-1\r\n";
+        let bytes = |bytes: &[u8]| Told::Bytes(bytes.into());
+        let parts =
+            vec![bytes(b"\r\n:1"), Told::List(vec![Told::Number(-2)]), bytes(b"list"), bytes(b"")];
+        assert_eq!(Told::read(&mut &answer[..]), Some(Told::List(parts)));
+        for end in 0..answer.len() {
+            assert_eq!(Told::read(&mut &answer[..end]), None, "{end}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The key browser: `/keys` lists keys, `/key` shows or deletes one. Each is a few commands of an [`Errand`], so a
+//! user can do here exactly what it can do on a client port.
+//!
+//! A node without users has none. Its admin port may be open to more people than its client ports are, and to any
+//! web page whose name its author points at the node (DNS rebinding). With users, such a page has no password; and a
+//! page that would borrow the password or certificate which a browser remembers (CSRF) fails [`check_sender`].
+
+use base64ct::{Base64, Encoding};
+use serde_json::{Value, json};
+
+use super::errand::{Errand, unavailable};
+use super::reports::{bad_request, json_response, wanted_key};
+use super::{Admin, PATIENCE, within};
+use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
+use crate::stats::url_encoded;
+use ringlane_types::users::User;
+
+/// Bytes that are shown of a value; the rest of a longer one stays where it is.
+const VALUE_BYTES_MAX: usize = 16 << 10;
+/// About how many keys one request of `/keys` looks at.
+const KEYS_AT_ONCE: &[u8] = b"200";
+
+/// A page of the key browser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyPage {
+    /// `/key?key=KEY&db=0`
+    One,
+    /// `/keys?match=PATTERN&cursor=0&db=0`
+    List,
+}
+
+impl KeyPage {
+    /// The page at `path`, if there is one.
+    pub(super) fn at(path: &[u8]) -> Option<Self> {
+        match path {
+            b"/key" => Some(KeyPage::One),
+            b"/keys" => Some(KeyPage::List),
+            _ => None,
+        }
+    }
+}
+
+/// Refuses what a page of another origin could have had a browser send.
+pub(super) fn check_sender(request: &HttpRequest<'_>) -> Result<(), HttpResponse> {
+    let help = "keys are not shown to other web pages: send the field Ringlane-Console";
+    let refusal = || HttpResponse::text(HttpStatus::Forbidden, help);
+    request.is_from_console.then_some(()).ok_or_else(refusal)
+}
+
+impl Admin {
+    /// Answers a request of the key browser.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn browse(
+        &self,
+        page: KeyPage,
+        request: &HttpRequest<'_>,
+        user: Option<&User>,
+    ) -> Result<HttpResponse, HttpResponse> {
+        let help = "keys are shown to users only: start the node with --auth-file";
+        let user = user.ok_or_else(|| HttpResponse::text(HttpStatus::Forbidden, help))?;
+        let mut errand = self.errand(user)?;
+        let asking = async {
+            // Only if need be, since it takes a right of its own.
+            if let Some(database) = request.parameter("db").filter(|number| number != b"0") {
+                let is_known = |number: usize| number.to_string().as_bytes() == database;
+                if !(0..self.node.config.limits().databases.into()).any(is_known) {
+                    return Err(bad_request("this node has no such database"));
+                }
+                errand.ask(&[b"SELECT", &database]).await?;
+            }
+            match (page, request.method) {
+                (KeyPage::List, _) => list(&mut errand, request).await,
+                (KeyPage::One, Method::Delete) => delete(&mut errand, &wanted_key(request)?).await,
+                (KeyPage::One, _) => show(&mut errand, &wanted_key(request)?).await,
+            }
+        };
+        let late = || unavailable("no answer in time: what was asked may still be done");
+        within(PATIENCE, asking).await.ok_or_else(late)?.map(json_response)
+    }
+}
+
+async fn list(errand: &mut Errand, request: &HttpRequest<'_>) -> Result<Value, HttpResponse> {
+    let cursor = request.parameter("cursor").unwrap_or_else(|| b"0".into());
+    let pattern = request.parameter("match").unwrap_or_else(|| b"*".into());
+    let told = errand.ask(&[b"SCAN", &cursor, b"MATCH", &pattern, b"COUNT", KEYS_AT_ONCE]).await?;
+    let [cursor, keys] = told.list() else { return Err(unavailable("SCAN has failed")) };
+    let keys: Vec<_> = keys.list().iter().map(|key| url_encoded(key.bytes())).collect();
+    Ok(json!({ "cursor": String::from_utf8_lossy(cursor.bytes()), "keys": keys }))
+}
+
+async fn delete(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
+    let is_deleted = errand.ask(&[b"DEL", key]).await?.number() == Some(1);
+    Ok(json!({ "key": url_encoded(key), "deleted": is_deleted }))
+}
+
+async fn show(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
+    let kind = errand.ask(&[b"TYPE", key]).await?;
+    let kind = String::from_utf8_lossy(kind.bytes());
+    let mut page = json!({ "key": url_encoded(key), "type": kind });
+    let (unit, length) = match &*kind {
+        "string" => ("bytes", "STRLEN"),
+        "list" => ("elements", "LLEN"),
+        "set" => ("elements", "SCARD"),
+        "hash" => ("elements", "HLEN"),
+        "zset" => ("elements", "ZCARD"),
+        _ => return Ok(page),
+    };
+    page[unit] = errand.ask(&[length.as_bytes(), key]).await?.number().into();
+    page["ttl_ms"] = errand.ask(&[b"PTTL", key]).await?.number().filter(|ttl| *ttl >= 0).into();
+    if kind == "string" {
+        let last = (VALUE_BYTES_MAX - 1).to_string();
+        let value = errand.ask(&[b"GETRANGE", key, b"0", last.as_bytes()]).await?;
+        page["value_base64"] = Base64::encode_string(value.bytes()).into();
+    }
+    Ok(page)
+}

@@ -1,0 +1,248 @@
+//! The pages of JSON, for the console and for scripts (`docs/console.md` has their fields).
+//!
+//! They compute nothing: each gives another shape to what `stats`, `CLIENT LIST` or `ringlane check` says, under the
+//! same names, so that a figure added there appears here.
+
+use std::sync::Arc;
+
+use serde_json::{Map, Value, json};
+
+use super::{Admin, meanings};
+use crate::config::{Config, describe};
+use crate::server::control_mesh::StatsRequest;
+use crate::server::http::{self, HttpRequest, HttpResponse, HttpStatus};
+use crate::stats::health::NodeStatus;
+use crate::stats::json::{self as stats_json, SCHEMA, TOPICS};
+use crate::stats::{self, Snapshot, Topic, distribution};
+use ringlane_cluster::view::View;
+use ringlane_protocol::resp::RespCommand;
+use ringlane_ring::Ring;
+use ringlane_types::users::User;
+
+/// Places of the circle whose first replica `/cluster/distribution` names, for a picture of it.
+const OWNER_SAMPLES: u32 = 720;
+/// Fields that are text even if somebody has chosen digits for them.
+const TEXT_FIELDS: [&str; 8] =
+    ["key", "name", "user", "lib-name", "lib-ver", "zone", "node_id", "cluster_name"];
+
+/// A page of JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum JsonPage {
+    Whoami,
+    Stats,
+    Config,
+    HotKeys,
+    Clients,
+    ClusterStatus,
+    ClusterDistribution,
+    ClusterRing,
+}
+
+impl JsonPage {
+    /// The page at `path`, if there is one.
+    pub(super) fn at(path: &[u8]) -> Option<Self> {
+        Some(match path {
+            b"/whoami" => JsonPage::Whoami,
+            b"/stats" => JsonPage::Stats,
+            b"/config" => JsonPage::Config,
+            b"/hotkeys" => JsonPage::HotKeys,
+            b"/clients" => JsonPage::Clients,
+            b"/cluster/status" => JsonPage::ClusterStatus,
+            b"/cluster/distribution" => JsonPage::ClusterDistribution,
+            b"/cluster/ring" => JsonPage::ClusterRing,
+            _ => return None,
+        })
+    }
+}
+
+impl Admin {
+    /// Renders a page for a `user` with the right to `stats`; `None` on a node without users.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn report(
+        &self,
+        page: JsonPage,
+        request: &HttpRequest<'_>,
+        user: Option<&User>,
+    ) -> Result<HttpResponse, HttpResponse> {
+        Ok(json_response(match page {
+            JsonPage::Stats => return self.stats(request).await,
+            JsonPage::Whoami => self.whoami(user),
+            JsonPage::Config => self.settings(),
+            JsonPage::HotKeys => self.with_snapshot(StatsRequest::Totals, hot_keys).await?,
+            JsonPage::Clients => self.clients(user).await?,
+            JsonPage::ClusterStatus => self.with_snapshot(StatsRequest::Totals, members).await?,
+            JsonPage::ClusterDistribution => shares(self.view()?.ring()),
+            JsonPage::ClusterRing => place(self.view()?.ring(), &wanted_key(request)?),
+        }))
+    }
+
+    /// Whether the node is healthy and, in a cluster, has once held all the data that it should: for whoever
+    /// restarts one node after the other. Later changes of the ring do not count, since they concern all at once.
+    pub(super) fn ready(&self) -> HttpResponse {
+        let has_data = self.node.config.cluster.as_ref().is_none_or(|config| {
+            let view = self.node.members().unwrap_or_default();
+            let me = view.members.iter().find(|member| *member.id == *config.node_id);
+            me.is_some_and(|me| me.weight.is_some() && me.settled > 0)
+        });
+        let (status, name) = match self.status().0 {
+            NodeStatus::Ok if has_data => (HttpStatus::Ok, "ok"),
+            NodeStatus::Ok => (HttpStatus::Unavailable, "copying"),
+            other => (HttpStatus::Unavailable, other.name()),
+        };
+        HttpResponse { status, ..json_response(json!({ "status": name })) }
+    }
+
+    /// All topics, or those of `?topics=`: listing the connections takes the cores longer than all the others.
+    async fn stats(&self, request: &HttpRequest<'_>) -> Result<HttpResponse, HttpResponse> {
+        let mut topics = TOPICS.to_vec();
+        if let Some(wanted) = request.parameter("topics") {
+            let wanted = || wanted.split(|&byte| byte == b',');
+            topics.retain(|(name, _)| wanted().any(|it| it == name.as_bytes()));
+            if topics.len() != wanted().count() {
+                let names = TOPICS.map(|(name, _)| name).join(",");
+                return Err(bad_request(&format!("topics are some of {names}, each once")));
+            }
+        }
+        let has_connections = topics.iter().any(|(_, topic)| *topic == Topic::Connections);
+        let needs = if has_connections { StatsRequest::Connections } else { StatsRequest::Totals };
+        let body = self.with_snapshot(needs, |it| stats_json::render(&topics, it)).await?;
+        Ok(HttpResponse { status: HttpStatus::Ok, content_type: http::JSON, body })
+    }
+
+    fn whoami(&self, user: Option<&User>) -> Value {
+        let config = &self.node.config;
+        json!({
+            "user": user.map(|user| String::from_utf8_lossy(&user.name)),
+            "node_id": config.cluster.as_ref().map(|cluster| &*cluster.node_id),
+            "databases": config.limits().databases,
+            "version": env!("CARGO_PKG_VERSION"),
+        })
+    }
+
+    /// The settings as they are now: clients can change a few.
+    fn settings(&self) -> Value {
+        let node = &self.node;
+        let memory_bytes = node.knobs().memory_bytes.unwrap_or(node.config.memory_bytes);
+        let mut config = Config {
+            memory_bytes,
+            connections_max: node.connections_max(),
+            idle_timeout: node.idle_timeout(),
+            slow_log: node.slow_log().config(),
+            ..node.config.clone()
+        };
+        config.notifications.keyspace_events = node.keyspace_events();
+        let mut settings = Vec::new();
+        describe::each_setting(&config, |name, value| {
+            let (flags, meaning) = meanings::of(name).unwrap_or_default();
+            let flags: Vec<_> = flags.split_whitespace().collect();
+            settings
+                .push(json!({ "name": name, "value": value, "flags": flags, "meaning": meaning }));
+        });
+        json!({ "settings": settings })
+    }
+
+    /// It names users, so the right to `stats` is not enough.
+    async fn clients(&self, user: Option<&User>) -> Result<Value, HttpResponse> {
+        if let Some(user) = user {
+            self.check_right(user, &RespCommand::ClientList.spec().command)?;
+        }
+        let told = self.collect(StatsRequest::Clients).await?;
+        let client = |line: &String| -> Map<_, _> {
+            let fields = line.split(' ').filter_map(|field| field.split_once('='));
+            fields.map(|(name, value)| (name.to_owned(), typed(name, value))).collect()
+        };
+        let clients: Vec<_> = told.iter().flat_map(|core| &core.clients).map(client).collect();
+        let connections: u64 = told.iter().map(|core| core.stats.curr_connections).sum();
+        Ok(json!({ "connections": connections, "clients": clients }))
+    }
+
+    fn view(&self) -> Result<Arc<View>, HttpResponse> {
+        let view = self.cluster.get().and_then(|driver| driver.view());
+        view.ok_or_else(|| HttpResponse::text(HttpStatus::Conflict, "this node has no cluster"))
+    }
+}
+
+fn hot_keys(snapshot: &Snapshot<'_>) -> Value {
+    let lists = [("hotkey:", "keys"), ("cluster:hotkey:", "cluster_keys")];
+    nested(Topic::HotKeys, snapshot, &lists, None)
+}
+
+fn members(snapshot: &Snapshot<'_>) -> Value {
+    nested(Topic::Cluster, snapshot, &[("member:", "members")], Some("id"))
+}
+
+/// A topic as an object. Names of the form `PREFIX ROW:FIELD` become rows of the list that `lists` names for the
+/// prefix, with `ROW` as their field `label`, if there is one.
+fn nested(
+    topic: Topic,
+    snapshot: &Snapshot<'_>,
+    lists: &[(&str, &str)],
+    label: Option<&str>,
+) -> Value {
+    let (mut page, mut rows) = (json!({}), vec![Vec::<(String, Value)>::new(); lists.len()]);
+    stats::render(topic, snapshot, &mut |name, value| {
+        let (name, value) = (name.to_string(), value.to_string());
+        let cell = lists.iter().zip(&mut rows).find_map(|((prefix, _), rows)| {
+            Some((rows, name.strip_prefix(prefix)?.rsplit_once(':')?))
+        });
+        let Some((rows, (row, field))) = cell else { return page[&name] = typed(&name, &value) };
+        if rows.last().is_none_or(|(last, _)| last != row) {
+            rows.push((row.into(), label.map_or(json!({}), |label| json!({ label: row }))));
+        }
+        rows.last_mut().expect("it has been added").1[field] = typed(field, &value);
+    });
+    for ((_, list), rows) in lists.iter().zip(rows) {
+        page[list] = rows.into_iter().map(|(_, row)| row).collect();
+    }
+    page
+}
+
+fn typed(name: &str, value: &str) -> Value {
+    let is_number = !TEXT_FIELDS.contains(&name)
+        && stats_json::is_number(value.strip_prefix('-').unwrap_or(value));
+    value.parse().ok().filter(|_| is_number).map_or_else(|| value.into(), Value::Number)
+}
+
+fn shares(ring: &Ring) -> Value {
+    let shares = ring.nodes().iter().zip(distribution::shares(ring));
+    let nodes = shares.map(|(node, share)| {
+        json!({
+            "id": node.id,
+            "weight": node.weight,
+            "fair": share.fair,
+            "keys": share.first,
+            "copies": share.copies,
+        })
+    });
+    let owners = distribution::evenly_spaced(OWNER_SAMPLES).map(|point| ring.owner(point).0);
+    json!({ "epoch": ring.epoch(), "nodes": nodes.collect::<Value>(), "owners": owners.collect::<Value>() })
+}
+
+fn place(ring: &Ring, key: &[u8]) -> Value {
+    let point = ring.point_of(key);
+    let replicas = ring.replicas(point);
+    let ids: Value = replicas.iter().map(|node| &*ring.nodes()[usize::from(node.0)].id).collect();
+    json!({ "epoch": ring.epoch(), "key": stats::url_encoded(key), "point": point.0, "replicas": ids })
+}
+
+/// The parameter `key`.
+///
+/// # Errors
+/// The refusal, if there is none.
+pub(super) fn wanted_key(request: &HttpRequest<'_>) -> Result<Vec<u8>, HttpResponse> {
+    let key = request.parameter("key").filter(|key| !key.is_empty());
+    key.ok_or_else(|| bad_request("name a key: ?key=KEY, percent-encoded"))
+}
+
+/// A 400 with this reason.
+pub(super) fn bad_request(why: &str) -> HttpResponse {
+    HttpResponse::text(HttpStatus::BadRequest, why)
+}
+
+/// The response that carries an object, with the version of its schema.
+pub(super) fn json_response(mut page: Value) -> HttpResponse {
+    page["schema"] = SCHEMA.into();
+    HttpResponse { status: HttpStatus::Ok, content_type: http::JSON, body: format!("{page}\n") }
+}
