@@ -98,3 +98,8 @@ fn the_readmes_examples_work() {
 fn clients_that_verify_certificates_are_served_over_tls() {
     run("tls.py");
 }
+
+#[test]
+fn the_console_works_in_a_browser() {
+    run("console.py");
+}
