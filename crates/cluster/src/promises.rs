@@ -8,15 +8,16 @@
 //! or has a newer version. This is the first phase of Paxos, with versions as ballots, as in
 //! CASPaxos (Rystsov, 2018), run per key.
 //!
-//! Promises are stored per slot of keys, not per key, so that their memory is constant and they
-//! need not be revoked. Keys that share a slot may be refused unnecessarily, but only once: the
-//! refusal carries the version, and the writer retries with a newer one.
+//! The latest promises are kept with the hash of their key. Older ones are merged per slot of keys, so that
+//! their memory is constant and they need not be revoked. A write that is older than those may be refused for
+//! another key's promise, but only once: the refusal carries the version, and the writer retries with a newer one.
 
 use super::version::Version;
 
-/// Slots of one core. At 10,000 promises per second, and replicas that learn each other's versions
-/// within a millisecond, 1 in 400 writes meets a promise for another key.
+/// Slots of one core.
 const SLOTS: usize = 4096;
+/// Promises that are kept with their key: a transaction makes up to 512, and many are under way at once.
+const LATEST_MAX: usize = 8192;
 
 const _: () = assert!(SLOTS.is_power_of_two(), "every slot gets as many keys");
 
@@ -25,20 +26,53 @@ const _: () = assert!(SLOTS.is_power_of_two(), "every slot gets as many keys");
 pub struct Promises {
     /// Empty, or all slots.
     slots: Vec<Slot>,
+    /// A ring: the promise with number `n`, from 1, is at `(n - 1) % LATEST_MAX`.
+    latest: Vec<Promise>,
+    count: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
+    /// Of all its promises. Most writes are newer, and need look no further.
+    all: Newest,
+    /// Of those that have left the ring.
+    merged: Newest,
+    /// The number of its last one; 0 for none.
+    last: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Promise {
+    hash: u64,
+    version: Version,
+    /// The number of the one before it in its slot.
+    previous: u64,
+}
+
+/// What is needed of any number of promises.
+#[derive(Clone, Copy, Debug, Default)]
+struct Newest {
     /// The newest version promised to any node.
-    newest: Version,
+    any: Version,
     /// The newest version promised to a different node.
     others: Version,
 }
 
-impl Slot {
+impl Newest {
     /// The newest version promised to another node than the one that gave `version`.
     fn barrier(&self, version: Version) -> Version {
-        if self.newest.tie_breaker() == version.tie_breaker() { self.others } else { self.newest }
+        if self.any.tie_breaker() == version.tie_breaker() { self.others } else { self.any }
+    }
+
+    fn add(&mut self, version: Version) {
+        if self.any.tie_breaker() != version.tie_breaker() {
+            self.others = self.others.max(self.any.min(version));
+        }
+        self.any = self.any.max(version);
+        assert!(
+            self.others == Version::NONE || self.others.tie_breaker() != self.any.tie_breaker(),
+            "the second promise is to another node"
+        );
     }
 }
 
@@ -51,31 +85,47 @@ impl Promises {
     pub fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
         if self.slots.is_empty() {
             self.slots = vec![Slot::default(); SLOTS];
+            self.latest.reserve_exact(LATEST_MAX);
         }
         assert!(self.slots.len() == SLOTS && version != Version::NONE);
+        self.against(hash, version).map_or(Ok(()), Err)?;
         let slot = &mut self.slots[hash as usize % SLOTS];
-        let barrier = slot.barrier(version);
-        if barrier > version {
-            return Err(barrier);
+        let promise = Promise { hash, version, previous: slot.last };
+        let at = self.count as usize % LATEST_MAX;
+        self.count += 1;
+        slot.last = self.count;
+        slot.all.add(version);
+        match self.latest.get_mut(at) {
+            None => self.latest.push(promise),
+            Some(oldest) => {
+                self.slots[oldest.hash as usize % SLOTS].merged.add(oldest.version);
+                *oldest = promise;
+            }
         }
-        if slot.newest.tie_breaker() != version.tie_breaker() {
-            slot.others = slot.newest;
-        }
-        slot.newest = slot.newest.max(version);
-        assert!(slot.newest >= version && slot.others <= slot.newest);
-        assert!(
-            slot.others == Version::NONE || slot.others.tie_breaker() != slot.newest.tie_breaker(),
-            "the second promise is to another node"
-        );
-        assert!(slot.barrier(version) <= version, "the promise holds against all others");
         Ok(())
     }
 
-    /// The promise that forbids a write under `version`, if one does.
+    /// A promise that forbids a write under `version`, if one does.
     #[inline]
     pub fn against(&self, hash: u64, version: Version) -> Option<Version> {
         let slot = self.slots.get(hash as usize % SLOTS)?;
-        Some(slot.barrier(version)).filter(|barrier| *barrier > version)
+        if slot.all.barrier(version) <= version {
+            None
+        } else {
+            self.look_closer(slot, hash, version)
+        }
+    }
+
+    #[cold]
+    fn look_closer(&self, slot: &Slot, hash: u64, version: Version) -> Option<Version> {
+        let kept = |number: u64| {
+            let is_kept = number > 0 && self.count - number < LATEST_MAX as u64;
+            is_kept.then(|| self.latest[(number - 1) as usize % LATEST_MAX])
+        };
+        let chain = std::iter::successors(kept(slot.last), |promise| kept(promise.previous));
+        let is_foreign = |other: &Version| other.tie_breaker() != version.tie_breaker();
+        let own = chain.filter(|promise| promise.hash == hash).map(|promise| promise.version);
+        own.filter(is_foreign).chain([slot.merged.barrier(version)]).find(|other| *other > version)
     }
 }
 
@@ -113,5 +163,27 @@ mod tests {
         assert_eq!(promises.against(7, of(3, 6)), Some(of(1, 9)));
         promises.make(7, of(1, 7)).unwrap();
         assert_eq!(promises.against(7, of(2, 8)), Some(of(1, 9)), "the newest stands");
+    }
+
+    #[test]
+    fn no_promise_is_forgotten_and_only_old_ones_hold_for_other_keys() {
+        let (mut promises, neighbour) = (Promises::default(), 7 + SLOTS as u64);
+        promises.make(7, of(1, 5)).unwrap();
+        for other in 0..3 * LATEST_MAX as u64 {
+            assert_eq!(promises.against(7, of(2, 4)), Some(of(1, 5)), "after {other} more");
+            let is_merged = other >= LATEST_MAX as u64;
+            assert_eq!(promises.against(neighbour, of(2, 4)).is_some(), is_merged);
+            promises.make(8 + other % 100, of(3, 9)).unwrap();
+        }
+    }
+
+    #[test]
+    fn an_older_promise_for_another_key_of_the_slot_hides_none() {
+        let (mut promises, neighbour) = (Promises::default(), 7 + SLOTS as u64);
+        promises.make(7, of(1, 8)).unwrap();
+        promises.make(neighbour, of(2, 5)).unwrap();
+        assert_eq!(promises.against(neighbour, of(1, 4)), Some(of(2, 5)));
+        assert_eq!(promises.against(7, of(2, 6)), Some(of(1, 8)));
+        assert_eq!(promises.against(neighbour, of(3, 6)), None);
     }
 }
