@@ -101,6 +101,7 @@ mod tombstones;
 mod topology;
 mod tracking;
 mod transaction;
+mod transaction_keys;
 mod writing;
 
 use anti_entropy::AntiEntropy;
@@ -486,6 +487,11 @@ impl Coordinator {
             turn.store.flush(databases, version);
         }
         self.flushed = self.flushed.max(flushed.newest());
+        self.forget_copies();
+    }
+
+    /// Nothing is answered any more from what other nodes have said so far.
+    fn forget_copies(&mut self) {
         self.hot_keys.forget_all();
         self.leases.end_all();
         self.operations.keep_no_copies();

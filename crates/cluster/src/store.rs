@@ -97,6 +97,11 @@ pub trait ReplicaStore {
     /// About how many records a scan visits.
     fn record_count(&self) -> u64;
 
+    /// What requests have cost so far, in items evicted or kilobytes gone through; wraps.
+    fn work(&self) -> u32 {
+        0
+    }
+
     /// Whether a new record can be stored without evicting another.
     fn has_room(&self) -> bool {
         true

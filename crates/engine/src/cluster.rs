@@ -15,7 +15,6 @@ use super::store::{ShardStore, enable_tombstones};
 use super::{BATCH, Engine, Finishing};
 use crate::prefixes::PrefixCounters;
 use crate::tracking::Invalidated;
-use crate::transaction::FOR_TRANSACTION;
 use ringlane_cluster::coordinator::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::{Peer, PeerBuffer};
@@ -32,6 +31,9 @@ use ringlane_types::time::Instant;
 
 /// Capacity that the collected answers may retain between uses.
 const ANSWER_BYTES_KEPT: usize = 256 << 10;
+
+/// In place of a core, in the [`ClientRef`] under which a coordinator answers a transaction.
+pub(super) const FOR_TRANSACTION: u32 = u32::MAX;
 
 /// Collects messages for other nodes. [`Effects`] documents each method.
 pub trait PeerOutbox {

@@ -165,6 +165,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.record_count()
     }
 
+    fn work(&self) -> u32 {
+        self.shard.work()
+    }
+
     fn has_room(&self) -> bool {
         self.shard.has_free_pages()
     }

@@ -26,7 +26,7 @@
 //! Refused: locking whole cores, which is simpler but lets two transactions never run side by side;
 //! collecting votes from all cores at once, which deadlocks or has to try again.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::defer::defer;
 use crate::{Batch, BoundedOutput, Engine, Outbox, Session, quantum};
@@ -34,15 +34,14 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_shard::LongCall;
 use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
-use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Database;
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::transaction::Seen;
+use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
 
 mod clustered;
 pub(crate) mod execution;
-mod expected;
 mod flush;
 pub(crate) mod locks;
 mod lone;
@@ -50,9 +49,7 @@ mod messages;
 mod performing;
 mod transfer;
 
-pub(crate) use clustered::FOR_TRANSACTION;
 use clustered::{Asking, Replicating};
-use expected::{growth, part_bytes, returns};
 use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
@@ -62,8 +59,6 @@ use transfer::Transfer;
 const SLICE: usize = 512;
 /// Bytes of requests and answers up to which that is so.
 const SLICE_BYTES: usize = 256 << 10;
-/// Bytes that an answer without a value may take.
-const SHORT_ANSWER_BYTES: usize = 64;
 const OWN: &str = "a request, encoded by a core of this process";
 
 /// A transaction on its way.
@@ -99,8 +94,8 @@ pub struct Transaction {
     room_max: usize,
     /// The response that tells why a cluster has not performed it, or may not have; encoded.
     failure: Vec<u8>,
-    /// By how much its requests may lengthen the values that later ones of it read.
-    growth: HashMap<KeyHash, usize>,
+    /// What its requests so far mean for the answers of later ones.
+    expected: Expected,
 }
 
 /// One core's part of a transaction.
@@ -221,7 +216,7 @@ impl Transaction {
             granted: 0,
             room_max: 0,
             failure: Vec::new(),
-            growth: HashMap::new(),
+            expected: Expected::default(),
         }
     }
 
@@ -279,7 +274,7 @@ impl Transaction {
         (self.due, self.phase, self.position, self.number) = (0, Phase::Locking, 0, 0);
         (self.verdict, self.room, self.expected_bytes) = (Verdict::Performed, room, 0);
         self.granted = room;
-        self.growth.clear();
+        self.expected = Expected::default();
         for part in &mut self.parts {
             part.answers = Messages::default();
             (part.locked, part.read) = (0, 0);
@@ -506,11 +501,11 @@ impl Engine {
                 return Err(Pause::Turn);
             }
             *budget = budget.saturating_sub(1);
-            let mut request = decoded(message, &self.transactions.databases);
+            let request = decoded(message, &self.transactions.databases);
             let locks = &mut self.transactions.locks;
             if !needs_locks && !locks.admit(request.hash, client) {
                 (transaction.position, transaction.number, transaction.expected_bytes) = (0, 0, 0);
-                transaction.growth.clear();
+                transaction.expected = Expected::default();
                 return Err(Pause::Locked);
             }
             if needs_locks {
@@ -525,22 +520,11 @@ impl Engine {
                     return Ok(());
                 }
             } else if !transaction.is_lone {
-                let (is_read, is_list) = returns(&mut request.operation);
-                transaction.expected_bytes += SHORT_ANSWER_BYTES + request.key.len();
-                // A number is no longer than the question for it.
-                transaction.expected_bytes += if is_list { message.len() } else { 0 };
-                if is_read {
-                    let found = self.look_at(&request, now).map_or(0, |(_, bytes)| bytes);
-                    let grown = transaction.growth.get(&request.hash).copied().unwrap_or(0);
-                    let most = self.config.shard.item_bytes_max as usize;
-                    let value_bytes = (found + grown).min(most);
-                    transaction.expected_bytes += part_bytes(&request.operation, value_bytes, most);
-                }
                 let most = self.config.shard.item_bytes_max as usize;
-                if let Some((bytes, keeps_rest)) = growth(&request.operation, message.len(), most) {
-                    let grown = transaction.growth.entry(request.hash).or_default();
-                    *grown = bytes + if keeps_rest { *grown } else { 0 };
-                }
+                let held = || self.look_at(&request, now).map_or(0, |(_, bytes)| bytes);
+                let value_bytes =
+                    transaction.expected.value_bytes((&request, message.len()), most, held);
+                transaction.expected_bytes += SHORT_ANSWER_BYTES + request.key.len() + value_bytes;
             }
             transaction.position = next;
             transaction.number += 1;

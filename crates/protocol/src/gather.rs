@@ -50,7 +50,8 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::Data(mut data) => match data.next() {
             // What another core has counted.
             Some(DataItem::Integer(count)) => return Ok(u32::try_from(count).unwrap_or(0)),
-            _ => unreachable!("no function is a part"),
+            // No function is a part, but a transaction that is refused as too long answers all its requests so.
+            _ => Failure::TooLarge,
         },
     })
 }

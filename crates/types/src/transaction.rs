@@ -15,6 +15,10 @@ use crate::request::{Operation, Request, Response};
 use crate::time::Deadline;
 use crate::wire::{Reader, Writer};
 
+mod expected;
+
+pub use expected::{Expected, SHORT_ANSWER_BYTES};
+
 /// Most steps of a transaction: all are performed in one turn.
 pub const STEPS_MAX: usize = 512;
 
@@ -30,6 +34,9 @@ pub enum Role {
     Command,
     /// The same, but if it finds no memory the whole transaction is undone.
     Required,
+    /// The same for a store of what the key of the step before it has, with flags and deadline. If that is
+    /// nothing, or the store's condition fails, the transaction ends here.
+    Copy,
 }
 
 /// One request of a transaction.
@@ -48,6 +55,7 @@ impl<'b> TransactionStep<'b> {
         let (role, seen) = match self.role {
             Role::Command => (0, None),
             Role::Required => (1, None),
+            Role::Copy => (4, None),
             Role::Condition(seen) => (2 + u8::from(seen.is_some()), seen),
         };
         let bytes = codec::encoded_request_bytes(&request);
@@ -74,6 +82,7 @@ impl<'b> TransactionStep<'b> {
             1 => Role::Required,
             2 => Role::Condition(None),
             3 => Role::Condition(Some((reader.u64()?, Deadline::from_millis(reader.u64()?)))),
+            4 => Role::Copy,
             _ => return Err(CodecError::Unknown),
         };
         let request = codec::decode_request(reader.rest())?;
@@ -106,7 +115,7 @@ pub fn seen_in(response: &Response<'_>) -> Seen {
 /// What has come of a transaction that found its replicas. Any other response tells why it has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionOutcome<'b> {
-    /// Its answers: one for each step but the conditions.
+    /// Its answers: one for each step that was performed.
     Performed(&'b [u8]),
     /// Nothing was done: a condition does not hold.
     Changed,
@@ -159,7 +168,10 @@ mod tests {
     #[test]
     fn steps_read_back_and_truncated_ones_are_refused() {
         let seen = Some((7, Deadline::from_millis(9)));
-        for role in [Role::Command, Role::Required, Role::Condition(None), Role::Condition(seen)] {
+        for role in [Role::Command, Role::Required, Role::Copy]
+            .into_iter()
+            .chain([None, seen].map(Role::Condition))
+        {
             let steps = written(role, Operation::Store(Store::set(b"value")));
             let read: Vec<_> = TransactionStep::read_all(&steps).map(Result::unwrap).collect();
             assert_eq!(written(read[0].role, read[0].request.operation), steps);

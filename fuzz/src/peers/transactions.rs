@@ -26,7 +26,7 @@ impl Core {
             let hash = KeyHash::of_key(key, &HashSecret::of_seed(SEED));
             let request =
                 Request { key: key.bytes, hash, operation: self.operation(value, choices) };
-            let role = choices.pick(&[Role::Command, Role::Required, Role::Condition(None)]);
+            let role = choices.pick(&[Role::Command, Role::Required, Role::Copy, Role::Condition(None)]);
             TransactionStep { role, request }.write(&mut steps);
         }
         steps

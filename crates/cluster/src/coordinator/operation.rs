@@ -10,7 +10,7 @@ use super::super::record::RecordBuf;
 use super::super::version::Version;
 use super::ClientRef;
 use super::phase::Phase;
-use super::transaction::Transaction;
+use super::transaction_keys::Transaction;
 use ringlane_ring::Point;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
@@ -258,6 +258,7 @@ impl Task {
         }
         self.prior.clear();
         self.prior.shrink_to(BYTES_KEPT);
+        self.transaction.iter_mut().for_each(|transaction| transaction.release());
     }
 
     /// Bytes of its key, request, response and former value.

@@ -132,7 +132,7 @@ impl Coordinator {
                 let operation = task.round_id();
                 let write = |out: &mut _| match &task.transaction {
                     None => Message::Read { operation, stamp, known, promise, key }.write(out),
-                    Some(transaction) => transaction.read_message(task).write(out),
+                    Some(transaction) => transaction.read_message(operation, promise).write(out),
                 };
                 match self.send(task.id, node, key, write, turn) {
                     Sent::Yes => {

@@ -93,6 +93,8 @@ impl Coordinator {
         if let Some(key) = key {
             self.leases.end(key, now);
             self.hot_keys.note_written(key, now);
+        } else {
+            self.forget_copies();
         }
         effects.invalidate(key);
     }
@@ -101,6 +103,7 @@ impl Coordinator {
     pub(super) fn lose_track(&mut self, node: Option<NodeKey>, effects: &mut impl Effects) {
         self.trackers.others.retain(|other, _| Some(*other) != node);
         self.trackers.ask_at = Instant::default();
+        self.forget_copies();
         effects.invalidate(None);
     }
 }

@@ -22,7 +22,7 @@ use super::congested::Sent;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Ack, Phase, Verdict, Write};
 use super::replicas::{Replica, Replicas, State};
-use super::transaction::Transaction;
+use super::transaction_keys::Transaction;
 use super::{Coordinator, Effects, Members, Turn};
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
@@ -297,7 +297,7 @@ impl Coordinator {
         let record = match *payload {
             Payload::Record(record) => record,
             Payload::Transaction(transaction) => {
-                transaction.write_message(task, write).write(out);
+                transaction.write_message(task.round_id(), write).write(out);
                 return Sent::Yes;
             }
         };

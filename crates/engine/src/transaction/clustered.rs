@@ -1,8 +1,8 @@
 //! Transactions of a cluster: the core that owns the keys hands them to its coordinator, as one request.
 //!
 //! That takes keys of one hash tag, which have the same replicas. If the node is told to, a transaction on several is
-//! split: the commands of each tag take place as one, and beside those of the others. RENAME and its like read their
-//! values first, and then store under the condition that these have not changed.
+//! split: the commands of each tag take place as one, and beside those of the others. RENAME and its like are steps
+//! of the coordinator. BITOP reads its values first, and then stores under the condition that these have not changed.
 //!
 //! Refused: locks on other nodes, which may die with them.
 
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use super::messages::{Messages, encoded};
 use super::{OWN, Part, Phase, Transaction, Verdict};
-use crate::cluster::{Demand, PeerOutbox};
+use crate::cluster::{Demand, FOR_TRANSACTION, PeerOutbox};
 use crate::{Engine, quantum};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, Function};
@@ -23,8 +23,6 @@ use ringlane_types::transaction::{
     Role, STEPS_MAX, TransactionOutcome, TransactionStep, answers_in, seen_in,
 };
 
-/// In place of a core, in the [`ClientRef`] under which a coordinator answers a transaction.
-pub(crate) const FOR_TRANSACTION: u32 = u32::MAX;
 /// Requests of a transaction that is split; sorting them by their tags is one piece of work.
 const SPLIT_REQUESTS_MAX: usize = 4096;
 /// Its bytes, in those of a transaction on one tag.
@@ -67,6 +65,8 @@ pub(super) struct Asking {
     readings: u32,
     /// It stores what comes of them.
     is_storing: bool,
+    /// It has its coordinator copy a value instead, whose later steps may be left out.
+    is_copying: bool,
 }
 
 /// The requests on keys of one hash tag.
@@ -123,11 +123,11 @@ impl Asking {
 }
 
 impl TagState {
-    /// What a coordinator says of `commands` commands. Another node may say anything.
+    /// What a coordinator says of at least `commands` commands. Another node may say anything.
     fn of(response: &Response<'_>, commands: usize) -> Self {
         let is_whole = |answers| {
             let is_answer = |answer: &Result<Response<'_>, _>| answer.is_ok();
-            answers_in(answers).take_while(is_answer).count() == commands
+            answers_in(answers).take_while(is_answer).count() >= commands
         };
         match TransactionOutcome::of(response) {
             Some(TransactionOutcome::Performed(answers)) if is_whole(answers) => {
@@ -158,11 +158,14 @@ impl Part {
 impl Replicating {
     /// Takes over a transaction whose due part is of this core.
     pub(super) fn accept(&mut self, mut transaction: Box<Transaction>) {
-        let part = &mut transaction.parts[transaction.due];
-        if part.asking.tags.is_empty() {
-            part.asking = Asking::of(part.steps());
+        let due = transaction.due;
+        if transaction.parts[due].asking.tags.is_empty() {
+            transaction.parts[due].asking = match transaction.copying_steps() {
+                Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter()) },
+                None => Asking::of(transaction.parts[due].steps()),
+            };
         }
-        part.asking.next = 0;
+        transaction.parts[due].asking.next = 0;
         while self.by_number.contains_key(&self.last_number) {
             self.last_number = self.last_number.wrapping_add(1);
         }
@@ -175,7 +178,7 @@ impl Replicating {
         let transaction = self.by_number.get_mut(&asker.connection).expect("it waits for this");
         let asking = &mut transaction.parts[transaction.due].asking;
         let tag = &mut asking.tags[asker.sequence as usize];
-        tag.state = TagState::of(response, tag.commands);
+        tag.state = TagState::of(response, if asking.is_copying { 1 } else { tag.commands });
         asking.under_way -= 1;
         if asking.under_way == 0 {
             self.ready.push_back(asker.connection);
@@ -244,8 +247,10 @@ impl Engine {
                 self.transactions.replicating.by_number.insert(number, transaction);
                 continue;
             }
-            *budget = budget.saturating_sub(quantum::of_input(transaction.bytes()));
-            match self.end_part(&mut transaction) {
+            let next = self.end_part(&mut transaction);
+            let work = transaction.transfer.as_ref().map_or(0, |transfer| transfer.work);
+            *budget = budget.saturating_sub(work + quantum::of_input(transaction.bytes()));
+            match next {
                 Some(core) => pass_on(core, transaction),
                 None => self.transactions.replicating.accept(transaction),
             }
@@ -301,7 +306,12 @@ impl Engine {
     /// has more to ask here.
     fn end_part(&mut self, transaction: &mut Transaction) -> Option<u32> {
         transaction.judge_part();
-        if transaction.verdict == Verdict::Performed {
+        if transaction.parts[0].asking.is_copying {
+            let tag = transaction.parts[0].asking.tags.first_mut().expect("it has asked");
+            if let TagState::Performed(answers) = std::mem::take(&mut tag.state) {
+                transaction.end_copying(answers_in(&answers).flatten().nth(1).as_ref());
+            }
+        } else if transaction.verdict == Verdict::Performed {
             self.take_answers_of_part(transaction);
         }
         if transaction.transfer.is_some() && transaction.continue_transfer() {
@@ -391,8 +401,9 @@ impl Transaction {
 
     /// Prepares what a transfer has to ask next: to store, or to read its values again. False if it is done.
     fn continue_transfer(&mut self) -> bool {
-        let Asking { readings, is_storing, .. } = self.parts[0].asking;
+        let Asking { readings, is_storing, is_copying, .. } = self.parts[0].asking;
         let asking = match self.verdict {
+            _ if is_copying => None,
             Verdict::Performed if !is_storing => self.plan_changes(),
             Verdict::Changed if readings + 1 < READINGS_MAX => {
                 self.start(self.granted);

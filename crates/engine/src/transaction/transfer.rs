@@ -20,8 +20,11 @@ use ringlane_types::data::{Data, DataItem, DataWriter};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::key_event::KeyEvent;
-use ringlane_types::request::{Body, Delete, Get, Hit, Operation, Request, Response, Store, Value};
+use ringlane_types::request::{
+    Body, Delete, Get, Hit, Operation, Request, Response, Store, StoreMode, Value,
+};
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::transaction::{Role, TransactionStep};
 
 const TARGET: &str = "what is stored has a target";
 /// Most bytes of answers that a comparison needs: longer values are not compared.
@@ -146,6 +149,33 @@ impl Transaction {
         is_added
     }
 
+    /// The steps by which a coordinator stores one value under another key, if that is what this is.
+    pub(super) fn copying_steps(&self) -> Option<Vec<TransactionStep<'_>>> {
+        let transfer = self.transfer.as_ref()?;
+        let TransferKind::Value { moves, replaces } = transfer.kind else { return None };
+        let source = codec::decode_request(self.parts[0].requests.at(0)?.0).expect(OWN);
+        let target = transfer.target.as_ref().expect(TARGET);
+        let mode = if replaces { StoreMode::Set } else { StoreMode::Add };
+        let store = Store { mode, refusal_removes: false, ..Store::set(&[]) };
+        let is_itself = source.hash == target.hash && *source.key == *target.key;
+        let steps = [
+            (Role::Command, Request { operation: Operation::Get(Get::INSPECT), ..source }),
+            (Role::Copy, target.request(Operation::Store(store))),
+            (Role::Required, Request { operation: Operation::Delete(Delete::default()), ..source }),
+        ];
+        let steps = steps.into_iter().take(2 + usize::from(moves && !is_itself));
+        Some(steps.map(|(role, request)| TransactionStep { role, request }).collect())
+    }
+
+    /// Notes what has come of those steps, by the answer to the store.
+    pub(super) fn end_copying(&mut self, stored: Option<&Response<'_>>) {
+        self.transfer.as_mut().expect("it has copied").outcome = match stored {
+            None => TransferOutcome::NoSource,
+            Some(Response::NotStored) => TransferOutcome::Taken,
+            Some(_) => TransferOutcome::Stored(0),
+        };
+    }
+
     /// Whether a transfer is answered by something else than its outcome.
     pub(super) fn has_response(&self) -> bool {
         self.transfer.as_ref().is_some_and(|transfer| transfer.response.is_some())
@@ -234,10 +264,8 @@ impl Transaction {
         let target = transfer.target.as_ref().expect(TARGET);
         let has_value = matches!(self.next_answer(source), Response::Hit(_) | Response::WrongType);
         // Either of both answers has brought something.
-        let copy = match self.next_answer(source) {
-            Response::Data(copy) => copy.0.to_vec(),
-            other => return transfer.respond(&other),
-        };
+        let Response::Data(copy) = self.next_answer(source) else { unreachable!("a function") };
+        let copy = copy.0.to_vec();
         let is_taken = matches!(self.next_answer(target.core), Response::Hit(_));
         transfer.outcome = match (has_value, is_taken) {
             (false, _) => TransferOutcome::NoSource,

@@ -61,6 +61,7 @@ fn step(prefix: &str, (kind, key, bytes): (u8, u8, usize)) -> String {
         14 => format!("BITOP XOR {key} {other} {key}"),
         15 => format!("MSETNX {key} 1 {other} 2"),
         16 => format!("MOVE {key} 1"),
+        17 => format!("RENAMENX {key} {other}"),
         _ => format!("WATCH {key}"),
     }
 }
@@ -87,7 +88,7 @@ proptest! {
     fn commands_on_one_tag_answer_as_on_a_standalone_node(
         replication in prop::sample::select(&REPLICATIONS[..]),
         tag in 0..16,
-        rounds in prop::collection::vec((drawn(18), drawn(COLLECTABLE)), 1..5),
+        rounds in prop::collection::vec((drawn(19), drawn(COLLECTABLE)), 1..5),
     ) {
         let step = |drawn: &_| step(&format!("{{{tag}}}"), *drawn);
         let round = |(before, within): &(Vec<_>, Vec<_>)| {
@@ -122,6 +123,24 @@ fn keys_of_several_tags_are_refused_where_they_would_have_to_change_as_one() {
         assert_eq!(pair.say("EXISTS a b"), ":0\r\n");
         assert_eq!(pair.say("MULTI; SET a 1; SET b 1; EXEC").contains("-CROSSSLOT "), !splits);
     }
+}
+
+#[test]
+fn a_tag_that_is_refused_fails_its_commands_only() {
+    let mut pair = pair((2, 2, 1));
+    pair.nodes[0].engine.splits_transactions = true;
+    let many = std::iter::repeat_n("MSET {a}1 1 {a}2 2".to_owned(), 257);
+    let told = pair.ask(&transaction(many.chain(["DEL {a}1 b".into(), "SET c 1".into()])));
+    assert!(told.matches("-ERR ").count() == 258 && told.ends_with("\r\n+OK\r\n"), "{told}");
+    assert_eq!(pair.say("EXISTS {a}2 c"), ":1\r\n");
+}
+
+#[test]
+fn many_small_steps_on_one_long_value_are_performed() {
+    let steps =
+        (0..100).flat_map(|bit| [format!("SETBIT bits {bit} 1"), "GETRANGE bits 0 1".into()]);
+    let commands = [vec!["SETBIT bits 400000 1".into()], transaction(steps)].concat();
+    assert_as_alone(&mut pair((2, 2, 1)), &commands);
 }
 
 #[test]

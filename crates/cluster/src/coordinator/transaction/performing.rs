@@ -2,22 +2,22 @@
 
 use super::{Coordinator, Effects, ReplicaStore, Task, Transaction, Turn, Version};
 use crate::record::{Record, RecordBuf};
-use ringlane_types::call::Function;
 use ringlane_types::codec;
 use ringlane_types::data::Data;
-use ringlane_types::request::{Allowance, Get, Operation as Command, Request, Response};
-use ringlane_types::transaction::{Role, TransactionOutcome, TransactionStep, seen_in, steps_of};
+use ringlane_types::request::{
+    Allowance, Body, Get, Operation as Command, Request, Response, Store,
+};
+use ringlane_types::transaction::{
+    Expected, Role, TransactionOutcome, TransactionStep, seen_in, steps_of,
+};
 
-/// Bytes of each answer, beside its key, that need no allowance.
-const SHORT_ANSWER_BYTES: usize = 64;
-/// The values that its steps work on may be this many times as long as those that it changes.
-const WORKED_TIMES: usize = 8;
+/// Most [work](ReplicaStore::work) of its steps: as much as reading 16 MiB, or writing half of that.
+const WORK_MAX: u32 = 16 << 10;
 /// Bytes of an entry beside its key and value, at most.
 const ENTRY_BYTES: usize = 48;
 
 const TOO_LARGE: &[u8] =
-    b"-ERR in a cluster a transaction works on values of about --max-item-size \
-                           in all: nothing was performed\r\n";
+    b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
 
 /// Why a transaction changes nothing.
 enum Refusal {
@@ -25,17 +25,6 @@ enum Refusal {
     NeedsRoom(usize),
     TooLarge,
     NoMemory,
-}
-
-/// What the steps so far have taken, in bytes.
-#[derive(Default)]
-struct Taken {
-    /// Of answers that need no allowance.
-    free: usize,
-    /// Of values that were replaced.
-    former: usize,
-    /// Of values, once for each step on them.
-    worked: usize,
 }
 
 impl Coordinator {
@@ -59,21 +48,18 @@ impl Coordinator {
         let steps: Vec<_> = TransactionStep::read_all(steps).flatten().collect();
         let outcome = self
             .check_steps(&steps, allowance, turn)
-            .and_then(|()| self.execute_steps(transaction, &steps, *version, allowance, turn));
+            .and_then(|()| self.execute_steps(transaction, &steps, *version, turn));
         if outcome.is_err() {
             transaction.roll_back(*version, turn);
             transaction.keys.iter_mut().for_each(|state| state.is_written = false);
         }
-        let bytes_max = self.settings.transaction_bytes_max;
         let data = match outcome {
             Ok(answers) => Some(TransactionOutcome::Performed(&answers).to_data()),
             Err(Refusal::Changed) => Some(TransactionOutcome::Changed.to_data()),
-            Err(Refusal::NeedsRoom(bytes)) if bytes <= bytes_max => {
-                // More, since values grow, and further answers may follow the one that was too long.
-                let bytes = (bytes + bytes / 8).max(2 * allowance).min(bytes_max);
+            Err(Refusal::NeedsRoom(bytes)) => {
                 Some(TransactionOutcome::NeedsRoom(bytes as u32).to_data())
             }
-            Err(Refusal::NeedsRoom(_) | Refusal::TooLarge) => Some(TOO_LARGE.to_vec()),
+            Err(Refusal::TooLarge) => Some(TOO_LARGE.to_vec()),
             Err(Refusal::NoMemory) => None,
         };
         let answer = data.as_ref().map_or(Response::OutOfMemory, |data| Response::Data(Data(data)));
@@ -89,13 +75,10 @@ impl Coordinator {
         allowance: usize,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<(), Refusal> {
-        let (mut read_bytes, mut found) = (0, Vec::new());
+        let bytes_max = self.settings.transaction_bytes_max;
+        let (mut expected, mut bytes, mut found) = (Expected::default(), 0, Vec::new());
         for TransactionStep { role, request } in steps {
-            let reads_value = match request.operation {
-                Command::Get(get) => !get.omits_value,
-                Command::Call(call) => call.function == Function::GetDel,
-                _ => false,
-            };
+            let key = request.full_key();
             if let Role::Condition(seen) = role {
                 let mut look = Request { operation: Command::Get(Get::INSPECT), ..*request };
                 found.clear();
@@ -103,11 +86,18 @@ impl Coordinator {
                 if seen_in(&codec::decode_response(&found).expect("of the store")) != *seen {
                     return Err(Refusal::Changed);
                 }
-            } else if reads_value {
-                read_bytes += turn.held(request.full_key()).map_or(0, |held| held.value_bytes);
+            } else {
+                let request = &Request { hash: self.hash(key), ..*request };
+                let asked = (request, codec::encoded_request_bytes(request));
+                let held = || turn.held(key).map_or(0, |held| held.value_bytes);
+                bytes += expected.value_bytes(asked, bytes_max, held);
             }
         }
-        if read_bytes > allowance { Err(Refusal::NeedsRoom(read_bytes)) } else { Ok(()) }
+        match bytes.min(bytes_max) {
+            // A little more, since values may grow meanwhile.
+            bytes if bytes > allowance => Err(Refusal::NeedsRoom(bytes + bytes / 8)),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the list of answers.
@@ -116,48 +106,49 @@ impl Coordinator {
         transaction: &mut Transaction,
         steps: &[TransactionStep<'_>],
         version: Version,
-        allowance: usize,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<Vec<u8>, Refusal> {
-        let bytes_max = self.settings.transaction_bytes_max;
-        let (mut answers, mut taken) = (Vec::new(), Taken::default());
+        let (bytes_max, work) = (self.settings.transaction_bytes_max, turn.store.work());
+        let (mut answers, mut former_bytes, mut source) = (Vec::new(), 0, None);
         for step in steps.iter().filter(|step| !matches!(step.role, Role::Condition(_))) {
+            let key = step.request.full_key();
+            let value;
             let mut request = step.request.with_allowance(Allowance::FULL);
-            let key = request.full_key();
+            if let (Role::Copy, Command::Store(store)) = (step.role, &mut request.operation) {
+                let record =
+                    source.and_then(|key| self.attempts.disclose(key, turn.store, turn.now));
+                let Some(live) = record.as_ref().and_then(|record| record.visible(turn.now)) else {
+                    break;
+                };
+                value = live.value.to_vec();
+                let (value, flags, deadline) = (Body::Bytes(&value), live.flags, live.deadline);
+                *store = Store { value, flags, deadline, ..*store };
+            }
             let state = transaction.state_of(key).expect("all keys of its steps");
             let may_change = request.operation.may_change();
             if may_change && state.prior.is_none() {
                 let held = self.attempts.disclose(key, turn.store, turn.now);
                 let prior = RecordBuf::copied(&held.unwrap_or(Record::deleted(Version::NONE)));
-                taken.former += prior.value_bytes();
+                former_bytes += prior.value_bytes();
                 state.prior = Some(prior);
             }
             let start = answers.len() + size_of::<u32>();
             answers.resize(start, 0);
             let given = if may_change { version } else { Version::NONE };
             self.execute_request(&mut request, given, &mut answers, turn);
+            state.is_written |= turn.held_version(key) == version;
             let (before, answer) = answers.split_at_mut(start);
             *before.last_chunk_mut().expect("just added") = (answer.len() as u32).to_le_bytes();
-            let answer = codec::decode_response(answer).expect("of the store");
-            if step.role == Role::Required
-                && matches!(answer, Response::OutOfMemory | Response::TooLarge)
-            {
-                return Err(Refusal::NoMemory);
+            match (step.role, codec::decode_response(answer).expect("of the store")) {
+                (Role::Required | Role::Copy, Response::OutOfMemory | Response::TooLarge) => {
+                    return Err(Refusal::NoMemory);
+                }
+                (Role::Copy, Response::NotStored) => break,
+                _ => source = Some(key),
             }
-            taken.free += SHORT_ANSWER_BYTES + key.len();
-            if let Some(held) = turn.held(key) {
-                state.is_written |= held.version == version;
-                let is_read = matches!(request.operation, Command::Get(_));
-                taken.worked += if is_read { 0 } else { held.value_bytes };
-            }
-            if answers.len() > bytes_max
-                || taken.former > 2 * bytes_max
-                || taken.worked > WORKED_TIMES * bytes_max
-            {
+            let work = turn.store.work().wrapping_sub(work);
+            if answers.len() > bytes_max || former_bytes > 2 * bytes_max || work > WORK_MAX {
                 return Err(Refusal::TooLarge);
-            }
-            if answers.len() > allowance.saturating_add(taken.free) {
-                return Err(Refusal::NeedsRoom(answers.len() - taken.free));
             }
         }
         transaction.check_records(version, bytes_max, turn).map(|()| answers)

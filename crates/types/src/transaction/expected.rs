@@ -1,13 +1,49 @@
 //! How long the answers of a transaction may be, as far as that is known before it is performed.
 
-use super::SHORT_ANSWER_BYTES;
-use ringlane_types::ValueType;
-use ringlane_types::call::{Call, Function, integer};
-use ringlane_types::command::Access;
-use ringlane_types::request::{Operation, StoreMode};
+use std::collections::HashMap;
+
+use crate::ValueType;
+use crate::call::{Call, Function, integer};
+use crate::command::Access;
+use crate::hash::KeyHash;
+use crate::request::{Operation, Request, StoreMode};
+
+/// Bytes that an answer without a value may take, beside its key.
+pub const SHORT_ANSWER_BYTES: usize = 64;
+
+/// Estimates the answers to the requests of one transaction, in their order.
+#[derive(Debug, Default)]
+pub struct Expected {
+    /// By how much its requests may lengthen the values that later ones of it read.
+    growth: HashMap<KeyHash, usize>,
+}
+
+impl Expected {
+    /// Most bytes beyond a short answer that the next request brings. Its message has `bytes` bytes, `held` tells
+    /// the length of its value before the transaction, and `most` is that of the longest value.
+    pub fn value_bytes(
+        &mut self,
+        (request, bytes): (&Request<'_>, usize),
+        most: usize,
+        held: impl FnOnce() -> usize,
+    ) -> usize {
+        let (is_read, is_list) = returns(&mut { request.operation });
+        // A number is no longer than the question for it.
+        let mut expected = if is_list { bytes } else { 0 };
+        if is_read {
+            let grown = self.growth.get(&request.hash).copied().unwrap_or(0);
+            expected += part_bytes(&request.operation, (held() + grown).min(most), most);
+        }
+        if let Some((bytes, keeps_rest)) = growth(&request.operation, bytes, most) {
+            let grown = self.growth.entry(request.hash).or_default();
+            *grown = bytes + if keeps_rest { *grown } else { 0 };
+        }
+        expected
+    }
+}
 
 /// Whether an answer brings the value, or else a list of numbers.
-pub(super) fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
+fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
     match operation {
         Operation::Call(call) => (
             call.function.returns_value()
@@ -21,7 +57,7 @@ pub(super) fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
 
 /// How much of a value of at most `value_bytes` bytes the answer to a read may bring.
 /// `most` is the longest value.
-pub(super) fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usize {
+fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usize {
     let Operation::Call(call) = operation else { return value_bytes };
     if call.function.value_type() != ValueType::String {
         return element_bytes(call, value_bytes).min(most);
@@ -61,11 +97,7 @@ fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
 
 /// How long an operation, whose message has `bytes` bytes, may make a value, and whether what was there
 /// before stays besides. `None` if no later answer needs more room for it; `most` is the longest value.
-pub(super) fn growth(
-    operation: &Operation<'_>,
-    bytes: usize,
-    most: usize,
-) -> Option<(usize, bool)> {
+fn growth(operation: &Operation<'_>, bytes: usize, most: usize) -> Option<(usize, bool)> {
     let keeps_rest = match operation {
         Operation::Store(store) => matches!(store.mode, StoreMode::Append | StoreMode::Prepend),
         Operation::Call(call) if call.function.value_type() != ValueType::String => {
@@ -90,8 +122,8 @@ pub(super) fn growth(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_types::call::{Arguments, Call};
-    use ringlane_types::request::Allowance;
+    use crate::call::{Arguments, Call};
+    use crate::request::Allowance;
 
     #[test]
     fn a_part_counts_as_much_as_it_has() {
