@@ -5,6 +5,7 @@ Only flags that memcached has too are used, so that the same tests run against i
 """
 
 import contextlib
+import itertools
 import os
 import signal
 import socket
@@ -15,10 +16,16 @@ import time
 MIB = 1 << 20
 
 
+# Below the ports that the kernel gives to outgoing connections. Other processes begin elsewhere.
+PORTS = (10_000 + number % 10_000 for number in itertools.count(os.getpid() * 997))
+
+
 def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    """One that nobody listens on, and that this process has not been given before."""
+    for port in PORTS:
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
 
 
 class Server:
