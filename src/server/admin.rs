@@ -52,9 +52,11 @@ use stream::AdminStream;
 /// Maximum concurrent connections. A further one replaces the one that has been idle or slow for
 /// longest, so that held connections cannot lock out a health check.
 const CONNECTIONS_MAX: usize = 32;
-/// Descriptors needed for them: each has a second one, through which others close it, a third for an
-/// [`errand`], and one more may just be closing.
-pub(super) const FILES_MAX: u64 = 4 * CONNECTIONS_MAX as u64;
+/// Descriptors needed for them: each has a second one, through which others close it, and one more may just be
+/// closing. Users may run an [`errand`] besides.
+pub(super) const fn files_max(has_users: bool) -> u64 {
+    (3 + has_users as u64) * CONNECTIONS_MAX as u64
+}
 /// Connections waiting to be accepted.
 const BACKLOG: i32 = 64;
 /// Longest wait for a request's head, and for a client to receive its answer.

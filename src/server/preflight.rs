@@ -69,7 +69,7 @@ pub fn files_needed(config: &Config) -> u64 {
 /// The part of [`files_needed`] that does not depend on the number of connections.
 pub fn files_besides_connections(core_count: usize, config: &Config) -> u64 {
     let listeners = config.listen_addresses(0).count() as u64 + 1;
-    let admin = config.admin.map_or(0, |_| admin::FILES_MAX);
+    let admin = config.admin.map_or(0, |_| admin::files_max(config.auth_file.is_some()));
     let links = config.cluster.as_ref().map_or(0, |_| LINKS_PER_CORE);
     64 + admin + core_count as u64 * (24 + listeners + links)
 }

@@ -112,7 +112,7 @@ impl Told {
 fn refusal(error: &str) -> HttpResponse {
     match error.split_once(' ') {
         Some(("NOPERM" | "NOAUTH", why)) => HttpResponse::text(HttpStatus::Forbidden, why),
-        Some(("ERR", why)) if why.starts_with("invalid") => {
+        Some(("ERR", why)) if why.starts_with("invalid") || why.contains("pattern") => {
             HttpResponse::text(HttpStatus::BadRequest, why)
         }
         _ => unavailable(error),
