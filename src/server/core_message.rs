@@ -83,7 +83,7 @@ pub enum CoreMessage {
         /// The other one.
         to: Recipient,
         /// What that is told.
-        pushes: Vec<Arc<[u8]>>,
+        push: Box<[u8]>,
     },
     /// About clients that wait for an element.
     Wait(WaitMessage),

@@ -206,9 +206,8 @@ def redirected(running):
         writer.flushall()
         assert told.read_response(push_request=True) == [*head, None]
         assert ask("CLIENT", "TRACKING", "OFF") == b"OK"
-        # Nodes of a cluster may tell of a flush more than once.
         assert writer.client_kill_filter(_id=number) == 1
-    for gone in (number + (1 << 50), 0, -5, 255):
+    for gone in (number + (1 << 50), 0, -1, 255, 2**32 - 1, 2**63 - 1):
         try:
             ask("CLIENT", "TRACKING", "ON", "REDIRECT", gone)
             raise SystemExit(f"redirected to {gone}, which is nobody")
@@ -219,6 +218,7 @@ def redirected(running):
 def unblocked(running):
     """Whoever waits is ended by a client of any core, as if by its timeout or with an error."""
     client = redis.Redis(port=running.port)
+    assert not any(client.client_unblock(nobody) for nobody in (0, -1, 2**32 - 1, 2**63 - 1))
     for is_error, (waiting, number) in [(it % 2, connection_of(running, 2)) for it in range(4)]:
         assert client.client_unblock(number) is False
         waiting.send_command("BLPOP", "nothing", 0)

@@ -201,7 +201,7 @@ impl Engine {
     pub fn deliver(&mut self, session: &mut Session, out: &mut impl BoundedOutput) {
         let Some(id) = session.subscriber else { return };
         let Decoder::Resp(decoder) = &session.decoder else { return };
-        let (version3, redirect) = (decoder.is_version3(), decoder.redirect());
+        let version3 = decoder.is_version3();
         let must_wait = decoder.is_within_list() || session.is_in_transaction();
         session.has_messages = self.pubsub.has_messages(id);
         while session.has_messages
@@ -210,13 +210,9 @@ impl Engine {
             && session.pipeline.bytes_held() < self.config.pipeline_bytes_max
             && let Some(push) = self.pubsub.next_message(id)
         {
-            let is_invalidation = ringlane_pubsub::is_invalidation(&push);
-            if is_invalidation && redirect > 0 {
-                self.redirect(self.pubsub.connection_of(id), redirect, push);
             // Version 2 has no place for these.
-            } else if version3 || !is_invalidation {
-                let push = push.strip_prefix(ringlane_pubsub::REDIRECTED).unwrap_or(&push);
-                self.answer(&mut session.pipeline, out, |out| encode_push(push, version3, out));
+            if version3 || !ringlane_pubsub::is_invalidation(&push) {
+                self.answer(&mut session.pipeline, out, |out| encode_push(&push, version3, out));
             }
             session.has_messages = self.pubsub.has_messages(id);
         }

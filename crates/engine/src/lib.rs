@@ -75,7 +75,7 @@ pub use quantum::WORK_WEIGHT;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
 pub use timing::TimedCalls;
-pub use tracking::{Invalidated, Redirected};
+pub use tracking::Invalidated;
 pub use transaction::Transaction;
 use transaction::Transactions;
 use transaction::execution::Execution;
@@ -256,8 +256,6 @@ pub struct Engine {
     pub room_budget: u32,
     /// Requests that users had no right to, for the caller to take.
     pub denials: Denials,
-    /// What clients have other connections be told, for the caller to take.
-    pub redirected: Vec<Redirected>,
     checks_rights: bool,
     config: EngineConfig,
     transactions: Transactions,
@@ -284,7 +282,6 @@ impl Engine {
             splits_transactions: false,
             room_budget: u32::MAX,
             denials: Denials::default(),
-            redirected: Vec::new(),
             checks_rights: false,
             transactions: Transactions::new(&config.hash_secret),
             has_adjustments: config.default_ttl.is_some(),

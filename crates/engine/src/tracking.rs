@@ -3,9 +3,6 @@
 //! A key is noted before it is read, and what has changed is told behind the answers that are due. So a
 //! client never keeps a value that has changed, though it may have to drop one that has not.
 
-use std::rc::Rc;
-use std::sync::Arc;
-
 use super::{Asked, Engine, Session};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::resp::{Tracking, TrackingMode};
@@ -42,39 +39,15 @@ impl Invalidated {
     }
 }
 
-/// What a client is to be told of changed keys, and has another connection be told instead.
-#[derive(Debug)]
-pub struct Redirected {
-    /// The client's connection.
-    pub from: u32,
-    /// The id of the other one, which may be of any core.
-    pub to: i64,
-    /// What it is told.
-    pub pushes: Vec<Rc<[u8]>>,
-}
-
 impl Engine {
     /// Queues what another client has redirected to the session of `connection`. In version 2 only a subscriber can
     /// take it.
-    pub fn take_redirected(
-        &mut self,
-        session: &mut Session,
-        connection: u32,
-        pushes: &[Arc<[u8]>],
-    ) {
+    pub fn take_redirected(&mut self, session: &mut Session, connection: u32, push: &[u8]) {
         let Decoder::Resp(decoder) = &session.decoder else { return };
         let version3 = decoder.is_version3();
         if version3 || self.subscriptions(session) != [0; 3] {
             let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
-            pushes.iter().for_each(|push| self.pubsub.queue_redirected(id, push, version3));
-        }
-    }
-
-    /// Keeps a push for the connection `to`, until the caller takes it.
-    pub(super) fn redirect(&mut self, from: u32, to: i64, push: Rc<[u8]>) {
-        match self.redirected.last_mut() {
-            Some(last) if (last.from, last.to) == (from, to) => last.pushes.push(push),
-            _ => self.redirected.push(Redirected { from, to, pushes: vec![push] }),
+            self.pubsub.queue_redirected(id, push, version3);
         }
     }
 
@@ -93,6 +66,7 @@ impl Engine {
                 }
             }
             self.pubsub.start_tracking(id, if tracking.no_loop { client.number() } else { 0 });
+            self.pubsub.set_redirect(id, tracking.redirect);
             // Its next request may come before this core looks around.
             self.shard.follow_changes(true);
         } else if let Some(id) = session.subscriber {

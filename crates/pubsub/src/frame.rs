@@ -5,8 +5,6 @@ use std::rc::Rc;
 use ringlane_types::channel::ChannelKind;
 
 const INVALIDATE: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
-/// Stands before what another client has redirected, so that it is not redirected again.
-pub const REDIRECTED: &[u8] = b"!";
 
 /// A message for those who have subscribed to its channel.
 pub(crate) fn message(kind: ChannelKind, channel: &[u8], message: &[u8]) -> Rc<[u8]> {
@@ -39,7 +37,7 @@ pub fn is_invalidation(frame: &[u8]) -> bool {
 pub(crate) fn redirected(push: &[u8], version3: bool) -> Option<Rc<[u8]>> {
     const MESSAGE: &[u8] = b">3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n";
     let parts = match push.strip_prefix(INVALIDATE) {
-        _ if version3 => [REDIRECTED, push],
+        _ if version3 => return Some(push.into()),
         Some(b"_\r\n") => [MESSAGE, b"$-1\r\n"],
         keys => [MESSAGE, keys?],
     };

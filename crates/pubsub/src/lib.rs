@@ -23,16 +23,19 @@ mod frame;
 mod interest;
 mod listeners;
 mod parted_map;
+mod redirects;
 mod table;
 #[cfg(test)]
 mod tests;
 mod tracking;
 
 pub use changed_keys::{ChangedKey, ChangedKeys};
-pub use frame::{REDIRECTED, is_invalidation};
+pub use frame::is_invalidation;
 pub use interest::{
     BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
 };
+pub use redirects::Redirected;
+use redirects::Redirects;
 pub use table::Refused;
 use table::{Names, Table};
 
@@ -115,6 +118,8 @@ pub struct PubSub {
     tracked: Table,
     /// Subscribers that are told of changes.
     trackers: usize,
+    /// What they have other connections be told.
+    redirects: Redirects,
     /// A channel that tells of changed keys besides those of Redis.
     change_channel: Option<Box<[u8]>>,
     subscribers: Slab<Subscriber>,
@@ -143,6 +148,8 @@ struct Subscriber {
     hears_of_keys: bool,
     /// A client of whose changes it does not hear; 0 for none.
     silent_for: u64,
+    /// The id of the connection that is told of changes instead; 0 for none.
+    redirect: i64,
     waiting: VecDeque<Rc<[u8]>>,
     waiting_bytes: usize,
     is_due: bool,
@@ -169,6 +176,7 @@ impl PubSub {
             table: Table::default(),
             tracked: Table::private(),
             trackers: 0,
+            redirects: Redirects::default(),
             change_channel: None,
             subscribers: Slab::new(),
             waiting_bytes: 0,
@@ -189,16 +197,12 @@ impl PubSub {
             is_tracking: false,
             hears_of_keys: false,
             silent_for: 0,
+            redirect: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             is_due: false,
             is_gone: false,
         }) as u32)
-    }
-
-    /// The connection that has joined as `id`.
-    pub fn connection_of(&self, id: SubscriberId) -> u32 {
-        self.subscribers[id.slot() as usize].connection
     }
 
     /// Subscribes to a name. Harmless if it has already.
@@ -419,15 +423,16 @@ impl PubSub {
     pub fn is_idle(&self) -> bool {
         self.due.is_empty()
             && self.ended.is_empty()
+            && self.redirects.is_empty()
             && self.leaving.is_empty()
             && self.dropped.is_empty()
             && self.table.interest.is_settled()
     }
 
-    /// Whether [`PubSub::next_due`] would name one.
+    /// Whether [`PubSub::next_due`] would name one, or [`PubSub::next_redirected`].
     #[inline]
     pub fn has_due(&self) -> bool {
-        !self.due.is_empty()
+        !self.due.is_empty() || !self.redirects.is_empty()
     }
 
     /// A connection that has to be closed because it reads too slowly.

@@ -24,6 +24,7 @@ impl PubSub {
 
     /// Ends that. What it has read is removed when it leaves or changes.
     pub fn end_tracking(&mut self, id: SubscriberId) {
+        self.set_redirect(id, 0);
         let subscriber = &mut self.subscribers[id.slot() as usize];
         if subscriber.is_tracking {
             subscriber.is_tracking = false;
@@ -116,13 +117,6 @@ impl PubSub {
         clients.len() as u32
     }
 
-    /// Queues a push that another client has redirected to a subscriber.
-    pub fn queue_redirected(&mut self, id: SubscriberId, push: &[u8], version3: bool) {
-        if let Some(frame) = frame::redirected(push, version3) {
-            self.queue(&[id.slot()], &frame);
-        }
-    }
-
     /// Tells those who have read a key. Returns how many there were.
     fn invalidate_key(&mut self, key: &[u8], author: u64) -> u32 {
         let Some(channel) = self.tracked.find(ChannelKind::Channel, key) else { return 0 };
@@ -140,8 +134,11 @@ impl PubSub {
             let Subscriber { is_tracking, silent_for, .. } = self.subscribers[*id as usize];
             is_tracking && (author == 0 || silent_for != author)
         };
-        let clients: Vec<u32> = clients.iter().copied().filter(hears).collect();
-        self.queue(&clients, frame);
+        let is_told = |id: &u32| self.subscribers[*id as usize].redirect == 0;
+        let (told, redirecting): (Vec<u32>, Vec<u32>) =
+            clients.iter().copied().filter(hears).partition(is_told);
+        self.queue(&told, frame);
+        self.redirect(&redirecting, frame);
     }
 }
 

@@ -41,8 +41,7 @@ impl CoreState {
         for publication in self.engine.take_publications() {
             self.spread(publication, mesh);
         }
-        let has_news = !self.publications.is_empty() || !self.changes.is_empty();
-        if self.engine.pubsub.is_idle() && !has_news && self.engine.redirected.is_empty() {
+        if self.engine.pubsub.is_idle() && self.publications.is_empty() && self.changes.is_empty() {
             return false;
         }
         self.carry_messages(mesh)
@@ -162,8 +161,8 @@ impl CoreState {
                 counts.into_iter().for_each(|(to, count)| self.count_receivers(to, count));
             }
             CoreMessage::Changes(keys) => self.take_changed_keys(keys),
-            CoreMessage::Redirected { from, to, pushes } => {
-                self.take_redirected((from, to), &pushes, mesh);
+            CoreMessage::Redirected { from, to, push } => {
+                self.take_redirected((from, to), &push, mesh)
             }
             CoreMessage::Flushed => {
                 self.engine.pubsub.invalidate_all();

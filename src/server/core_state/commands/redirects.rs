@@ -3,8 +3,6 @@
 //! That is how clients of version 2 keep values, whose answers leave no room for pushes. Both connections must be of
 //! one user: nobody can send others what they have not asked for.
 
-use std::sync::Arc;
-
 use super::Gather;
 use super::plan::CommandPlan;
 use super::resp_queries::{client_id, place_of};
@@ -12,9 +10,13 @@ use crate::server::core_message::{CoreMessage, CoreQuery, Recipient, ReplyTo};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
 use crate::server::net_ring::Token;
-use ringlane_engine::Redirected;
 use ringlane_protocol::resp::{Tracking, TrackingMode};
+use ringlane_pubsub::Redirected;
 use ringlane_types::call::Arguments;
+
+/// Bytes of pushes that a turn sends off, and what each counts besides its own.
+const SENT_BYTES_PER_TURN: usize = 128 << 10;
+const MESSAGE_BYTES: usize = 512;
 
 const NO_SUCH_CLIENT: &[u8] = b"-ERR The client ID you want redirect to does not exist\r\n";
 
@@ -62,16 +64,19 @@ impl CoreState {
         (user == recipient.user.as_deref()).then_some(connection.token)
     }
 
-    /// Sends off what clients of this core have redirected.
-    #[cold]
+    /// Sends off some of what clients of this core have redirected.
     pub(in crate::server::core_state) fn send_redirected(&mut self, mesh: &mut Mesh) {
-        let here = self.engine.config().core;
-        for Redirected { from, to, pushes } in std::mem::take(&mut self.engine.redirected) {
-            let Some(connection) = self.connections.get(from) else { continue };
-            let from = Some(client_id(here, connection.token));
-            let to = self.recipient(to, connection.token.index);
-            let pushes = pushes.iter().map(|push| Arc::from(&push[..])).collect();
-            mesh.send(place_of(to.id).0, CoreMessage::Redirected { from, to, pushes });
+        let (here, mut bytes) = (self.engine.config().core, 0);
+        while bytes < SENT_BYTES_PER_TURN
+            && let Some(Redirected { from, to, push }) = self.engine.pubsub.next_redirected()
+        {
+            bytes += MESSAGE_BYTES + push.len();
+            let to = self.recipient(to, from);
+            let from = Some(client_id(here, self.connections.at(from).token));
+            mesh.send(
+                place_of(to.id).0,
+                CoreMessage::Redirected { from, to, push: push[..].into() },
+            );
         }
     }
 
@@ -79,16 +84,16 @@ impl CoreState {
     pub(in crate::server::core_state) fn take_redirected(
         &mut self,
         (from, to): (Option<i64>, Recipient),
-        pushes: &[Arc<[u8]>],
+        push: &[u8],
         mesh: &mut Mesh,
     ) {
         if let Some(token) = self.find_recipient(&to) {
             let session = &mut self.connections.at(token.index).session;
-            self.engine.take_redirected(session, token.index, pushes);
+            self.engine.take_redirected(session, token.index, push);
         } else if let Some(id) = from {
             let broken = format!(">2\r\n$21\r\ntracking-redir-broken\r\n:{}\r\n", to.id);
-            let (to, pushes) = (Recipient { id, ..to }, vec![broken.as_bytes().into()]);
-            mesh.send(place_of(id).0, CoreMessage::Redirected { from: None, to, pushes });
+            let (to, push) = (Recipient { id, ..to }, broken.as_bytes().into());
+            mesh.send(place_of(id).0, CoreMessage::Redirected { from: None, to, push });
         }
     }
 }
