@@ -127,10 +127,7 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
     }
 
     fn answer(&mut self, asker: ClientRef, response: &Response<'_>) {
-        let start = self.answers.bytes.len();
-        let bytes = codec::encoded_response_bytes(response);
-        self.answers.bytes.resize(start + bytes, 0);
-        codec::encode_response(response, &mut self.answers.bytes[start..]);
+        let bytes = codec::append_response(response, &mut self.answers.bytes);
         self.answers.list.push((asker, bytes));
     }
 

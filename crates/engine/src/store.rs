@@ -129,9 +129,7 @@ impl ReplicaStore for ShardStore<'_> {
             "another node has another seed"
         );
         let answer = self.shard.execute_as(request, version.0, now);
-        let start = response.len();
-        response.resize(start + codec::encoded_response_bytes(&answer), 0);
-        codec::encode_response(&answer, &mut response[start..]);
+        codec::append_response(&answer, response);
     }
 
     fn scan(

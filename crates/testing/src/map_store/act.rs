@@ -64,9 +64,7 @@ fn binary_key(set: bool) -> u8 {
 
 impl Act<'_> {
     fn answer(&mut self, response: &Response<'_>) {
-        let start = self.response.len();
-        self.response.resize(start + codec::encoded_response_bytes(response), 0);
-        codec::encode_response(response, &mut self.response[start..]);
+        codec::append_response(response, self.response);
     }
 
     fn change(&mut self, live: Live<'_>) {

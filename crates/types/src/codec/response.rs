@@ -255,3 +255,12 @@ fn read_number<'b>(tag: u8, mut reader: Reader<'b>) -> Result<Number<'b>, CodecE
         binary_key: marks & mark::BINARY_KEY != 0,
     })
 }
+
+/// Appends the encoding of `response` to `out`, and returns its length.
+#[inline]
+pub fn append_response(response: &Response<'_>, out: &mut Vec<u8>) -> usize {
+    let (start, bytes) = (out.len(), encoded_response_bytes(response));
+    out.resize(start + bytes, 0);
+    encode_response(response, &mut out[start..]);
+    bytes
+}

@@ -63,8 +63,8 @@ impl Coordinator {
             Err(Refusal::NoMemory) => None,
         };
         let answer = data.as_ref().map_or(Response::OutOfMemory, |data| Response::Data(Data(data)));
-        response.resize(codec::encoded_response_bytes(&answer), 0);
-        codec::encode_response(&answer, response);
+        response.clear();
+        codec::append_response(&answer, response);
         transaction.keys(true).next().is_some()
     }
 
