@@ -70,6 +70,11 @@ fn redis_py_chooses_nodes_by_slots() {
 }
 
 #[test]
+fn redis_py_follows_announcements_of_a_drain() {
+    run("redis_maintenance.py");
+}
+
+#[test]
 fn javascript_clients_and_redis_cli_choose_nodes_by_slots() {
     run("redis_cluster_js.py");
 }

@@ -44,6 +44,8 @@ mod steering;
 mod topology;
 #[path = "cluster/transactions.rs"]
 mod transactions;
+#[path = "cluster/waits.rs"]
+mod waits;
 
 /// Three copies, two of which take part in every request.
 const THREE_COPIES: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];

@@ -97,7 +97,13 @@ fn difference(command: RespCommand) -> &'static str {
         }
         Info => "The fields that mean something here, with Redis' names.",
         Role => "No replicas are listed: in a cluster all nodes are alike.",
-        Wait => "Answers at once: a write is acknowledged when a quorum of nodes has it.",
+        Wait => {
+            "About the connection's [latest writes](cluster.md#waiting-for-replicas). Does not wait for more \
+             nodes than keep a key."
+        }
+        ClientMaintenance => {
+            "Of Redis Enterprise. [`MOVING` and `SMIGRATED`](cluster.md#announcements-to-clients) are pushed."
+        }
         Cluster => {
             "At a `--redis-port` with `--redis-cluster`; elsewhere only `KEYSLOT` and `HELP` are answered. \
              Nodes join and leave by themselves, so there is nothing to configure."

@@ -12,12 +12,12 @@ use super::net_ring::Token;
 use crate::config::ListenerKind;
 use crate::stats::slot_map::SlotMap;
 use crate::stats::{ConnectionStats, CoreStats};
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_cluster::coordinator::{Census, ClientRef};
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_engine::{PrefixCounters, Transaction};
+use ringlane_engine::{CensusAsker, PrefixCounters, Transaction};
 use ringlane_protocol::admin_command::Classes;
 use ringlane_protocol::resp::{ClientAction, ClientFilter};
 use ringlane_protocol::text::Dump;
@@ -87,10 +87,21 @@ pub enum CoreMessage {
     },
     /// About clients that wait for an element.
     Wait(WaitMessage),
+    /// About the replicas of a key that a client has written.
+    Census(CensusMessage),
     /// What the control executor tells a core about the cluster.
     Command(CoreCommand),
     /// What a core reports to the control executor about the cluster.
     Event(CoreEvent),
+}
+
+/// What the core of a client that waits for replicas and the owner of a key tell each other.
+#[derive(Clone, Debug)]
+pub enum CensusMessage {
+    /// Count the replicas of this key.
+    Ask(CensusAsker, KeyBuf, Census),
+    /// These have been counted.
+    Counted(CensusAsker, Census),
 }
 
 /// What the core of a client that waits for an element, its home, and the owners of keys tell each other.

@@ -32,6 +32,7 @@ use ringlane_protocol::{Context, Limits};
 use ringlane_pubsub::ChangedKeys;
 use ringlane_types::time::Instant;
 
+mod announcements;
 mod answers;
 mod blocking;
 mod commands;
@@ -39,6 +40,7 @@ mod layers;
 mod messages;
 mod metering;
 mod notifications;
+mod replica_waits;
 mod stalled;
 mod stats;
 mod strangers;
@@ -47,11 +49,13 @@ mod transactions;
 mod uploads;
 mod waiting;
 
+use announcements::Announcements;
 use blocking::Waits;
 use commands::{NodeCommands, listings};
 use layers::LayerTurn;
 use messages::Publications;
 use metering::Meters;
+use replica_waits::ReplicaWaits;
 use stalled::Watches;
 use stats::EdgeStats;
 use strangers::Strangers;
@@ -107,6 +111,10 @@ pub(super) struct CoreState {
     is_behind: bool,
     /// Clients that wait for an element.
     waits: Waits,
+    /// Clients that wait for replicas.
+    replica_waits: ReplicaWaits,
+    /// What clients are told of changes of the cluster.
+    announcements: Announcements,
     /// Answers of a command for tests.
     #[cfg(test)]
     later: commands::later::Later,
@@ -172,6 +180,8 @@ impl CoreState {
             is_held_back: false,
             is_behind: false,
             waits: Waits::default(),
+            replica_waits: ReplicaWaits::default(),
+            announcements: Announcements::default(),
             #[cfg(test)]
             later: Default::default(),
             sampler: Sampler::default(),

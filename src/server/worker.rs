@@ -199,6 +199,7 @@ impl Worker {
         if let Some(cluster) = &mut self.cluster {
             worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
             more |= self.core.engine.has_transactions_to_replicate();
+            more |= self.core.announce();
             self.core.follow_other_nodes(&mut self.mesh, &mut cluster.links);
         }
         more |= self.core.engine.shard.maintain(now, MAINTENANCE_PER_TURN);
@@ -342,6 +343,8 @@ impl Worker {
         if let Some(cluster) = &mut self.cluster {
             cluster.look_at_links(&mut self.core);
             cluster.report_keys(&self.core, &mut self.mesh);
+            self.core.review_replica_waits(&mut self.mesh);
+            self.core.look_for_news();
         }
         let CoreState { now, poll_policy, engine, .. } = &self.core;
         let shared_requests = engine.traffic.forwarded + engine.traffic.served;
@@ -486,6 +489,10 @@ impl Worker {
             }
             CoreMessage::Transaction(transaction) => self.core.take_transaction(transaction),
             CoreMessage::Wait(message) => self.core.on_wait(message, &mut self.mesh),
+            CoreMessage::Census(message) => {
+                let cluster = self.cluster.as_mut().expect("only clusters have replicas");
+                self.core.on_census(message, &mut cluster.links);
+            }
             CoreMessage::Command(command) => {
                 let cluster = self.cluster.as_mut().expect("only clusters have commands");
                 cluster.accept(command);

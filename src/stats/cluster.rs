@@ -64,6 +64,21 @@ pub struct ClusterView {
     pub gossip: GossipBytes,
 }
 
+impl ClusterView {
+    /// Where a node of the ring takes other nodes.
+    pub fn link_of(&self, node: &RingNodeView) -> Option<SocketAddr> {
+        let found = self.members.binary_search_by(|member| member.id.cmp(&node.id));
+        found.ok().map(|at| self.members[at].link)
+    }
+
+    /// Where it takes clients, once it has said so: if at any of its addresses, then at that of its link.
+    pub fn clients_of(&self, node: &RingNodeView) -> Option<ClientEndpoint> {
+        let (_, clients) = node.handshake_facts?;
+        let ip = clients.ip.or_else(|| Some(self.link_of(node)?.ip()));
+        Some(ClientEndpoint { ip, ..clients })
+    }
+}
+
 /// Renders the members, then the totals of all cores of this node.
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let (Some(config), Some(view)) = (&snapshot.config.cluster, snapshot.cluster) else {

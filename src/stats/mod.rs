@@ -22,6 +22,7 @@ use ringlane_types::counters;
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 
+pub mod announcements;
 mod classes;
 mod cluster;
 mod cluster_figures;

@@ -15,7 +15,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{ClusterView, RingNodeView};
+use super::{ClusterView, RingNodeView, announcements};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::membership::Health;
 use ringlane_protocol::resp::{RespCommand, RespForm, encode_data};
@@ -60,6 +60,10 @@ pub struct SlotMap {
     masters: usize,
     /// The slots of this node.
     own: Vec<Range>,
+    /// Those of all nodes.
+    ranges: Vec<Range>,
+    /// The latest epoch with which slots have moved, and the push that tells of it.
+    pub migrated: Option<(u64, Arc<[u8]>)>,
     /// CLUSTER SLOTS.
     pub slots: SharedAnswer,
     /// CLUSTER SHARDS.
@@ -127,8 +131,8 @@ impl SlotMap {
     ) -> Arc<Self> {
         let nodes = view.ring_nodes.iter().map(|node| slot_node(node, view, me)).collect();
         let facts = Facts { epoch: view.epoch, has_quorum, nodes };
-        if let Some(former) = former.filter(|former| former.facts == facts) {
-            return former;
+        if let Some(former) = former.as_ref().filter(|former| former.facts == facts) {
+            return former.clone();
         }
         let mut ranges: Vec<Range> = Vec::new();
         for slot in 0..SLOTS {
@@ -139,7 +143,20 @@ impl SlotMap {
                 _ => ranges.push(Range { first: slot, last: slot, node }),
             }
         }
-        Arc::new(Self::new(facts, &ranges))
+        let map = Self::new(facts, &ranges);
+        Arc::new(Self { migrated: former.and_then(|former| map.migrated_since(&former)), ..map })
+    }
+
+    /// Only new rosters are announced: the health of a node may change many times a second.
+    fn migrated_since(&self, former: &Self) -> Option<(u64, Arc<[u8]>)> {
+        let epoch = self.facts.epoch;
+        let nodes = (0..SLOTS).map(|slot| (former.address_of(slot), self.address_of(slot)));
+        let push = (epoch != former.facts.epoch).then(|| announcements::migrated(epoch, nodes));
+        push.flatten().map(|push| (epoch, push.into())).or_else(|| former.migrated.clone())
+    }
+
+    fn address_of(&self, slot: u16) -> Option<SocketAddr> {
+        self.facts.nodes[range_of(&self.ranges, slot)?.node].address
     }
 
     fn new(facts: Facts, ranges: &[Range]) -> Self {
@@ -148,6 +165,8 @@ impl SlotMap {
         let this = facts.nodes.iter().position(|node| node.is_this);
         Self {
             own: this.map_or(Vec::new(), |this| by_node[this].clone()),
+            ranges: ranges.to_vec(),
+            migrated: None,
             assigned: ranges.iter().map(|range| u32::from(range.last - range.first) + 1).sum(),
             masters: by_node.iter().filter(|ranges| !ranges.is_empty()).count(),
             slots: slots(&facts.nodes, ranges),
@@ -159,8 +178,7 @@ impl SlotMap {
 
     /// Whether clients are sent to this node for keys of `slot`.
     pub fn is_own(&self, slot: u16) -> bool {
-        let at = self.own.partition_point(|range| range.last < slot);
-        self.own.get(at).is_some_and(|range| range.first <= slot)
+        range_of(&self.own, slot).is_some()
     }
 
     /// Whether there is a node with this id.
@@ -196,13 +214,15 @@ impl SlotNode {
     }
 }
 
+fn range_of(ranges: &[Range], slot: u16) -> Option<&Range> {
+    let at = ranges.partition_point(|range| range.last < slot);
+    ranges.get(at).filter(|range| range.first <= slot)
+}
+
 fn slot_node(node: &RingNodeView, view: &ClusterView, me: &str) -> SlotNode {
-    let found = view.members.binary_search_by(|member| member.id.cmp(&node.id));
-    let link = found.ok().map(|at| view.members[at].link);
-    let address = node.handshake_facts.and_then(|(_, clients)| {
-        let ip = clients.ip.or(link.map(|link| link.ip()))?;
-        Some(SocketAddr::new(ip, clients.redis_cluster_port?))
-    });
+    let link = view.link_of(node);
+    let clients = view.clients_of(node);
+    let address = clients.and_then(|it| Some(SocketAddr::new(it.ip?, it.redis_cluster_port?)));
     SlotNode {
         id: redis_id(&node.id),
         address,

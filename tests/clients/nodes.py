@@ -31,10 +31,11 @@ def cluster(binary, copies, write=None, read=None, count=3, more=()):
     nodes = []
     try:
         for link in links:
-            port = free_port()
+            port, admin = free_port(), free_port()
             flags = ["--redis-port", str(port), "--redis-cluster", "--cluster-listen", f"127.0.0.1:{link}"]
+            flags += ["--admin", f"127.0.0.1:{admin}"]
             nodes.append(Server(binary, 64, 1, "1m", *flags, "--join", join, *quorums, "--log", "error", *more))
-            nodes[-1].redis_port = port
+            nodes[-1].redis_port, nodes[-1].link_port, nodes[-1].admin_port = port, link, admin
         until(lambda: all(is_ready(node, count) for node in nodes), 30, "a cluster of all nodes")
         yield nodes
     finally:

@@ -10,7 +10,7 @@ use crate::nodes::{Cluster, wait_for};
 const BANKS: usize = 8;
 
 /// Sends commands with spaces between their words, and returns the lines of the last one's answer, without lengths.
-fn say(client: &mut Client, commands: &[&str]) -> Vec<String> {
+pub fn say(client: &mut Client, commands: &[&str]) -> Vec<String> {
     let encoded = |line: &&str| command(&line.split(' ').collect::<Vec<_>>());
     client.send(&commands.iter().flat_map(encoded).collect::<Vec<_>>());
     commands.iter().map(|_| answer(client)).last().expect("there is a command")

@@ -149,6 +149,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         ClientCaching => &[(FLOOD, "CLIENT TRACKING ON OPTIN; CLIENT CACHING YES; GET a")],
         ClientGetRedir => &[(FLOOD, "CLIENT GETREDIR")],
         ClientTrackingInfo => &[(FLOOD, "CLIENT TRACKINGINFO")],
+        ClientMaintenance => &[(FLOOD, "CLIENT MAINT_NOTIFICATIONS OFF")],
         ClientPause => &[(1, "CLIENT PAUSE 1; GET a")],
         ClientUnpause => &[(FLOOD, "CLIENT UNPAUSE")],
         ClientList => &[(LONG, "CLIENT LIST"), (FEW, "CLIENT LIST ID {names}")],

@@ -66,6 +66,7 @@ use ringlane_types::time::Instant;
 
 mod anti_entropy;
 mod attempts;
+mod census;
 mod client_ref;
 mod completion;
 mod congested;
@@ -106,6 +107,8 @@ mod writing;
 
 use anti_entropy::AntiEntropy;
 use attempts::Attempts;
+pub use census::Census;
+use census::LatestWrites;
 pub use client_ref::ClientRef;
 use congested::{RoomQueues, Sent};
 use duties::Duties;
@@ -211,6 +214,7 @@ pub struct Coordinator {
     grants: Grants,
     spreading: Spreading,
     trackers: Trackers,
+    latest_writes: LatestWrites,
     /// The newest version up to which any database is flushed.
     flushed: Version,
     transfers: RangeTransfers,
@@ -281,6 +285,7 @@ impl Coordinator {
             grants: Grants::new(hasher()),
             spreading: Spreading::new(me, hasher()),
             trackers: Trackers::default(),
+            latest_writes: LatestWrites::default(),
             flushed: Version::NONE,
             transfers: RangeTransfers::new(hasher()),
             range_source: RangeSource::default(),

@@ -196,18 +196,31 @@ impl Engine {
         }
     }
 
+    /// Writes a push between two answers of a client of version 3. False if there is no room or no place for it now.
+    pub fn push(&self, session: &mut Session, push: &[u8], out: &mut impl BoundedOutput) -> bool {
+        let is_possible = self.takes_push(session, out);
+        if is_possible {
+            self.answer(&mut session.pipeline, out, |out| out.bytes(push));
+        }
+        is_possible
+    }
+
+    fn takes_push(&self, session: &Session, out: &impl BoundedOutput) -> bool {
+        matches!(&session.decoder, Decoder::Resp(decoder) if !decoder.is_within_list())
+            && !session.is_in_transaction()
+            && !out.is_full()
+            && session.pipeline.bytes_held() < self.config.pipeline_bytes_max
+    }
+
     /// Writes messages that wait for a connection to its output, as far as there is room. What is left
     /// is to be tried again when something was sent or answered ([`Session::has_messages`]).
     pub fn deliver(&mut self, session: &mut Session, out: &mut impl BoundedOutput) {
         let Some(id) = session.subscriber else { return };
         let Decoder::Resp(decoder) = &session.decoder else { return };
         let version3 = decoder.is_version3();
-        let must_wait = decoder.is_within_list() || session.is_in_transaction();
         session.has_messages = self.pubsub.has_messages(id);
         while session.has_messages
-            && !must_wait
-            && !out.is_full()
-            && session.pipeline.bytes_held() < self.config.pipeline_bytes_max
+            && self.takes_push(session, out)
             && let Some(push) = self.pubsub.next_message(id)
         {
             // Version 2 has no place for these.

@@ -15,7 +15,7 @@ use super::store::{ShardStore, enable_tombstones};
 use super::{BATCH, Engine, Finishing};
 use crate::prefixes::PrefixCounters;
 use crate::tracking::Invalidated;
-use ringlane_cluster::coordinator::{ClientRef, Coordinator, Effects, Turn};
+use ringlane_cluster::coordinator::{Census, ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_cluster::message::Messages;
@@ -34,6 +34,30 @@ const ANSWER_BYTES_KEPT: usize = 256 << 10;
 
 /// In place of a core, in the [`ClientRef`] under which a coordinator answers a transaction.
 pub(super) const FOR_TRANSACTION: u32 = u32::MAX;
+/// The same for a census.
+const FOR_CENSUS: u32 = u32::MAX - 1;
+
+/// Who waits for a census.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CensusAsker {
+    /// The core that has the client.
+    pub core: u16,
+    /// Its number for the wait.
+    pub wait: u32,
+    /// Which of the wait's keys this is.
+    pub key: u32,
+}
+
+impl CensusAsker {
+    pub(crate) fn client(self) -> ClientRef {
+        let Self { core, wait, key } = self;
+        ClientRef { core: FOR_CENSUS, connection: wait, generation: core.into(), sequence: key }
+    }
+
+    fn of(client: ClientRef) -> Self {
+        Self { core: client.generation as u16, wait: client.connection, key: client.sequence }
+    }
+}
 
 /// Collects messages for other nodes. [`Effects`] documents each method.
 pub trait PeerOutbox {
@@ -92,6 +116,7 @@ struct Answers {
     /// What clients of other nodes have published.
     publications: Vec<Publication>,
     invalidated: Invalidated,
+    censuses: Vec<(CensusAsker, Census)>,
 }
 
 /// The environment of one core's coordinator during one call.
@@ -376,6 +401,9 @@ impl Engine {
                 Ok(response) if asker.core == FOR_TRANSACTION => {
                     self.transactions.replicating.answered(asker, response);
                 }
+                Ok(response) if asker.core == FOR_CENSUS => {
+                    answers.censuses.push((CensusAsker::of(asker), Census::answered_by(response)));
+                }
                 Ok(response) => {
                     if *hides_cas {
                         response.hide_cas();
@@ -394,6 +422,13 @@ impl Engine {
         answers.bytes.clear();
         answers.bytes.shrink_to(ANSWER_BYTES_KEPT);
         answers.settled.take()
+    }
+
+    /// Takes the outcomes of censuses that were among the answers.
+    #[inline]
+    pub fn take_censuses(&mut self) -> Vec<(CensusAsker, Census)> {
+        let cluster_part = self.cluster_part.as_mut();
+        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.answers.censuses))
     }
 
     /// Takes the messages that clients of other nodes have published, for the subscribers of all cores.

@@ -41,6 +41,7 @@ const BATCH_BYTES: usize = 16 << 10;
 mod adjusting;
 mod asked_keys;
 mod authorizing;
+mod census;
 mod channels;
 pub mod cluster;
 mod config;
@@ -63,6 +64,7 @@ mod transaction;
 pub use asked_keys::AskedKeys;
 pub use authorizing::{Denials, Denied};
 pub use channels::MESSAGES_PER_REQUEST;
+pub use cluster::CensusAsker;
 pub use config::EngineConfig;
 pub use defer::Awaited;
 pub use finishing::Finishing;
@@ -483,6 +485,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
+        self.note_writes(session, batch);
         self.execute::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
     }
 

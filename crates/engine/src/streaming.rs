@@ -157,6 +157,7 @@ impl Engine {
         let Operation::Store(store) = &request.operation else {
             unreachable!("only stores have a value");
         };
+        self.note_written(session, [request.full_key()]);
         // In a cluster a value may belong elsewhere, so it is not received into the shard.
         let is_here = self.owner(request) == self.config.core && self.cluster_part.is_none();
         let target = match is_here {

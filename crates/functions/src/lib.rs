@@ -149,6 +149,7 @@ pub fn run(
         Function::Digest => strings::digest(item, &mut answer),
         Function::StrLen => strings::length(item, &mut answer),
         Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),
+        Function::Census => Err("ERR only a coordinator counts replicas"),
         Function::Transaction => Err("ERR only a coordinator performs transactions"),
         collection => unreachable!("{collection:?} works on no string"),
     };

@@ -33,8 +33,15 @@ pub enum RespQuery<'b> {
     Config(Arguments<'b>),
     /// CONFIG SET: all of this, or nothing.
     SetConfig(ConfigChange),
-    /// WAIT: how many other nodes have each write that was acknowledged.
-    WriteCopies,
+    /// WAIT: how many nodes besides the first hold the connection's latest writes.
+    AwaitReplicas {
+        /// How many are enough.
+        replicas: u8,
+        /// How long to wait for that many, in milliseconds; 0 forever.
+        millis: u64,
+    },
+    /// CLIENT MAINT_NOTIFICATIONS: the decoder has noted what the client wants to be told.
+    Maintenance,
     /// RANDOMKEY: any key of a database.
     RandomKey(Database),
     /// INFO: the named sections, or the usual ones.
@@ -72,6 +79,7 @@ impl RespQuery<'_> {
                 self,
                 Self::SwapDatabases(_)
                     | Self::Pop(_)
+                    | Self::Maintenance
                     | Self::SetConfig(_)
                     | Self::Pause(_)
                     | Self::Redirect(_)

@@ -178,6 +178,8 @@ functions! {
     CopyIn = 21, Write;
     /// Performs several requests as one, in a cluster. Its arguments are [steps](crate::transaction).
     Transaction = 22, Write;
+    /// Counts the replicas that hold the latest write, in a cluster.
+    Census = 31, Read;
     /// Adds to the beginning of a list.
     LPush = 32, Write;
     /// Adds to the end of a list.

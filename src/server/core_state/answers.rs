@@ -3,7 +3,7 @@
 use super::{CoreState, Waiting};
 use crate::server::agenda::Agenda;
 use crate::server::connection_table::ConnectionTable;
-use crate::server::core_message::ReplyTo;
+use crate::server::core_message::{CensusMessage, CoreMessage, ReplyTo};
 use crate::server::mesh::Mesh;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::Completion;
@@ -35,6 +35,12 @@ impl CoreState {
             }
         });
         failures.into_iter().for_each(|failure| engine.commands.end(failure));
+        for (asker, census) in engine.take_censuses() {
+            mesh.send(
+                asker.core.into(),
+                CoreMessage::Census(CensusMessage::Counted(asker, census)),
+            );
+        }
         settled
     }
 }

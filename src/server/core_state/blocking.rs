@@ -29,7 +29,7 @@ const KEYS_PER_TURN: usize = 64;
 const SHORT: Allowance = Allowance(UNCOUNTED_BYTES as u32);
 
 const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connection-memory\r\n";
-const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
+pub(super) const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
 
 /// Clients that wait, and who waits for keys of this core.
@@ -283,7 +283,7 @@ impl CoreState {
     pub(super) fn unblock(&mut self, token: Token, is_error: bool) -> bool {
         let mut clients = self.waits.clients.iter_mut();
         let found = clients.find(|(_, it)| it.token == token && it.is_unblocked.is_none());
-        let Some((&id, client)) = found else { return false };
+        let Some((&id, client)) = found else { return self.unblock_replica_wait(token, is_error) };
         (client.until, client.is_unblocked) = (Some(self.now), Some(is_error));
         self.waits.over.push(id);
         true

@@ -39,7 +39,7 @@ pub(super) mod later;
 pub(super) mod listings;
 mod plan;
 mod redirects;
-mod redis_cluster;
+pub(super) mod redis_cluster;
 mod reloads;
 mod resp_queries;
 mod users;
@@ -216,6 +216,9 @@ impl CoreState {
             }
             CommandPlan::Pop(function, keys, until) => {
                 self.begin_wait((token, sequence), (function, keys, until), mesh);
+            }
+            CommandPlan::AwaitReplicas(query) => {
+                self.await_replicas((token, sequence), query, mesh)
             }
             CommandPlan::ListItems(query, left) => {
                 connection.out.bytes(query.dump.opening());

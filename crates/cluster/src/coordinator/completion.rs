@@ -136,7 +136,10 @@ impl Coordinator {
         match task.asked.origin {
             Origin::Client(asker) => match codec::over_allowance(&task.response) {
                 Some(value_bytes) => self.put_off(asker, task, value_bytes, turn),
-                None => self.pass_on(asker, task.key.get(), &task.response, turn),
+                None => {
+                    self.note_performed(task, task.version);
+                    self.pass_on(asker, task.key.get(), &task.response, turn);
+                }
             },
             Origin::Node(peer, asked) => {
                 let Task { version, response, .. } = &*task;

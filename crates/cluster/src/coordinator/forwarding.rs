@@ -359,6 +359,7 @@ impl Coordinator {
                 }
                 Ok(_) => {
                     task.set_answered();
+                    this.note_performed(task, version);
                     this.pass_on(asker, task.key.get(), bytes, turn);
                     this.keep_copy(task, forwarded, bytes, turn.now);
                     Step::End(Ending::Answered)

@@ -12,6 +12,7 @@ use super::ClientRef;
 use super::phase::Phase;
 use super::transaction_keys::Transaction;
 use ringlane_ring::Point;
+use ringlane_types::call::Function;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
 use ringlane_types::key::{Database, Key, KeyBuf};
@@ -44,6 +45,8 @@ pub(super) enum Kind {
     /// A meta get that changes the item only if it is stale and nobody has the lease yet. It is a
     /// read until the newest record says so, since a read can be asked again anywhere.
     LeaseRead,
+    /// Asks how many replicas hold the record.
+    Census,
     /// Replaces the record, whatever it was: a plain set.
     Overwrite,
     /// Its result depends on the current record.
@@ -57,6 +60,7 @@ impl Kind {
             Access::Write => Self::Change,
             Access::Read | Access::None => match command {
                 Command::Get(get) if get.is_plain() => Self::PlainGet,
+                Command::Call(call) if call.function == Function::Census => Self::Census,
                 command if command.may_change() => Self::LeaseRead,
                 _ => Self::Read,
             },

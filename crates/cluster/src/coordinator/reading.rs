@@ -176,6 +176,9 @@ impl Coordinator {
         {
             return Step::Read;
         }
+        if task.asked.kind == Kind::Census {
+            return self.count_replicas(operation, held, turn);
+        }
         let matters = task.asked.kind != Kind::Overwrite;
         let lacks_record = match transaction {
             None => held == Version::NONE,
@@ -199,7 +202,13 @@ impl Coordinator {
 
     /// Whether a replica that has not answered yet may have a copy of `key`. One that is silent is not
     /// waited for to the end: it may have none, and a miss costs a cache little.
-    fn may_be_found(&self, key: Key<'_>, read: &Read, since: Instant, now: Instant) -> bool {
+    pub(super) fn may_be_found(
+        &self,
+        key: Key<'_>,
+        read: &Read,
+        since: Instant,
+        now: Instant,
+    ) -> bool {
         let is_patient = now.since(since) < SEARCH_PATIENCE;
         let before = now.before(SEARCH_PATIENCE);
         let moves = |node| {
@@ -291,7 +300,7 @@ impl Coordinator {
     }
 
     /// Sends the newest record, which is the one here, to replicas that answered with an older one.
-    fn repair<S: ReplicaStore, O: Effects>(
+    pub(super) fn repair<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
         read: &Read,

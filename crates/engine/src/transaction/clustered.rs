@@ -16,7 +16,7 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::Data;
-use ringlane_types::key::hash_tag;
+use ringlane_types::key::{Key, hash_tag};
 use ringlane_types::request::{Allowance, Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{
@@ -361,6 +361,13 @@ impl Engine {
 impl Transaction {
     fn fail(&mut self, error: &[u8]) {
         (self.verdict, self.failure) = (Verdict::Failed, encoded(&Response::Data(Data(error))));
+    }
+
+    /// The keys that it may change.
+    pub(super) fn written_keys(&self) -> impl Iterator<Item = Key<'_>> {
+        let requests = self.parts.iter().flat_map(Part::steps).map(|step| step.request);
+        let writes = requests.filter(|it| self.transfer.is_some() || it.operation.may_change());
+        writes.map(|request| request.full_key())
     }
 
     fn is_split(&self) -> bool {

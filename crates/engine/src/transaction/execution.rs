@@ -291,6 +291,9 @@ impl Engine {
                     if !self.plan(&mut execution, session, context) {
                         break Stop::QuantumUsed;
                     }
+                    if let Stage::Planning(transaction) = &execution.stage {
+                        self.note_written(session, transaction.written_keys());
+                    }
                     let is_reserved = outbox.reserve(ROOM_BYTES, Claim::Usual);
                     execution.reserved = if is_reserved { ROOM_BYTES } else { 0 };
                     let room = execution.reserved.max(ROOM_BYTES_MIN);

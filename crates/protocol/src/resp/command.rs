@@ -563,6 +563,8 @@ commands! {
     ClientGetRedir "CLIENT|GETREDIR" 2 "", None, Keys::NONE, CONNECTION;
     /// Reports of which changes the client is told.
     ClientTrackingInfo "CLIENT|TRACKINGINFO" 2 "", None, Keys::NONE, CONNECTION;
+    /// Chooses whether the client is told when its node leaves or slots move.
+    ClientMaintenance "CLIENT|MAINT_NOTIFICATIONS" -3 "ON|OFF [MOVING-ENDPOINT-TYPE TYPE]", None, Keys::NONE, CONNECTION;
     /// Describes the connections of all clients, or of some.
     ClientList "CLIENT|LIST" -2 "[FILTER VALUE]...", None, Keys::NONE, CLIENTS;
     /// Has the requests of all clients wait for a time.

@@ -39,12 +39,15 @@ mod invocation;
 mod keys;
 mod line;
 mod login;
+mod maintenance;
 mod node;
 mod several_keys;
 mod strings;
 mod tracking;
 mod transaction;
 mod transfer;
+
+pub use maintenance::MovingEndpoint;
 
 use arrival::{Arrival, Scanned, Words, is_set_value};
 use channels::only_for_subscribers;
@@ -113,6 +116,9 @@ pub struct About {
     prefixes: Vec<Box<[u8]>>,
     /// The id of the connection that is told of them instead; 0 for none.
     redirect: i64,
+    /// What it is told when its node leaves, if it is told of maintenance.
+    moving_endpoint: Option<MovingEndpoint>,
+    written: super::WrittenKeys,
     /// What it calls the connection; empty for nothing.
     pub name: Vec<u8>,
     /// The name of its library.

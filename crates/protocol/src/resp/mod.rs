@@ -21,6 +21,7 @@ mod options;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod written_keys;
 
 pub use crate::node_query::{
     AclQuery, ChannelQuery, ClientAction, ClusterQuery, ConfigChange, PopQuery, RespQuery,
@@ -31,10 +32,11 @@ pub use channels::{
 };
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
-pub use decode::{About, Collected, RespDecoder, Watched, ends_pause};
+pub use decode::{About, Collected, MovingEndpoint, RespDecoder, Watched, ends_pause};
 pub(super) use encode::encode_gathered;
 pub use encode::{encode, encode_admin, encode_data, encode_list_of, encode_no_list};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};
+pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
 
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;

@@ -12,6 +12,7 @@ use super::walks::Walk;
 use crate::config::SlowLogConfig;
 use crate::server::core_message::{CoreQuery, ItemsQuery};
 use crate::server::core_state::CoreState;
+use crate::server::core_state::replica_waits::ReplicaQuery;
 use crate::server::tls::Reload;
 use crate::stats::Topic;
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand, Classes};
@@ -50,6 +51,8 @@ pub(super) enum CommandPlan {
     Walk(Box<dyn Walk>, u32),
     /// An element of one of these keys, for which the client waits until this time.
     Pop(Function, Vec<KeyBuf>, Option<Instant>),
+    /// That enough replicas hold what the client has written.
+    AwaitReplicas(ReplicaQuery),
     /// That the TLS files have been read again.
     Reload(Reload),
     /// A list of all connections.
@@ -150,14 +153,6 @@ impl CoreState {
         }
     }
 
-    fn tell_copies(&self) -> CommandPlan {
-        let cluster = self.node.config.cluster.as_ref();
-        let copies = cluster.map_or(1, |cluster| cluster.replication.write_quorum());
-        let mut answer = Vec::new();
-        DataWriter(&mut answer).integer(copies as i64 - 1);
-        CommandPlan::Data(answer)
-    }
-
     fn plan_pop(&self, query: &PopQuery<'_>) -> CommandPlan {
         if self.engine.coordinator().is_some() {
             let mut answer = Vec::new();
@@ -221,7 +216,13 @@ impl CoreState {
                 CommandPlan::Data(resp_queries::answer_slow_log(&self.node, query))
             }
             RespQuery::Acl(query) => self.plan_acl(query, index),
-            RespQuery::WriteCopies => self.tell_copies(),
+            RespQuery::AwaitReplicas { replicas, millis } => self
+                .replica_query(index, replicas, millis)
+                .map_or_else(CommandPlan::Data, CommandPlan::AwaitReplicas),
+            RespQuery::Maintenance => {
+                self.note_listener(index);
+                CommandPlan::Answer(AdminAnswer::Done)
+            }
             RespQuery::Info(sections) => {
                 let gather = Gather::Info(sections.0.to_vec(), redis_cluster);
                 CommandPlan::Ask(gather, &[|| CoreQuery::Stats])

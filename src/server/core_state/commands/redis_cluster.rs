@@ -70,7 +70,7 @@ impl CoreState {
         }
     }
 
-    fn shows_redis_cluster(&mut self, index: u32) -> bool {
+    pub(in crate::server::core_state) fn shows_redis_cluster(&mut self, index: u32) -> bool {
         let listener = self.connection_at(index).listener;
         self.node.config.shows_redis_cluster(listener)
     }
@@ -99,6 +99,7 @@ impl CoreState {
     }
 }
 
-fn local_address(connection: &Connection) -> Option<SocketAddr> {
+/// The address at which a client has reached this node.
+pub(in crate::server::core_state) fn local_address(connection: &Connection) -> Option<SocketAddr> {
     socket2::SockRef::from(connection.socket()).local_addr().ok()?.as_socket()
 }

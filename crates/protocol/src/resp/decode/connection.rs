@@ -48,6 +48,7 @@ impl RespDecoder {
             | ClientSetInfo | ClientReply | ClientNoTouch | ClientNoEvict | ClientGetRedir
             | ClientTracking | ClientCaching | ClientTrackingInfo | ClientPause | ClientUnpause
             | ClientUnblock => self.client(call),
+            ClientMaintenance => self.choose_notifications(call),
             Ping if self.mode == Mode::Subscriptions => {
                 let message = arguments.next().unwrap_or(b"");
                 Ok(call.data(|answer| {

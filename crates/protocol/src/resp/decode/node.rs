@@ -29,10 +29,11 @@ impl<'b> Invocation<'b, '_> {
             RandomKey => self.ask(RespQuery::RandomKey(self.database)),
             Wait => {
                 let (replicas, millis) = (integer(self.argument()?)?, integer(self.argument()?)?);
-                if replicas < 0 || millis < 0 {
+                if millis < 0 {
                     return Err("ERR timeout is negative".into());
                 }
-                self.ask(RespQuery::WriteCopies)
+                let replicas = replicas.clamp(0, u8::MAX.into()) as u8;
+                self.ask(RespQuery::AwaitReplicas { replicas, millis: millis as u64 })
             }
             Role => self.data(|answer| {
                 answer.list(3);

@@ -1,0 +1,43 @@
+//! What WAIT needs of the engine: which keys a connection has written, and how many replicas hold them.
+
+use crate::cluster::{CensusAsker, PeerOutbox};
+use crate::{Batch, Engine, Session};
+use ringlane_cluster::coordinator::Census;
+use ringlane_protocol::Decoder;
+use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
+
+impl Engine {
+    /// Has the connection remember that it writes these keys, if it can ask for their replicas later.
+    #[inline]
+    pub(crate) fn note_written<'k>(
+        &self,
+        session: &mut Session,
+        keys: impl IntoIterator<Item = Key<'k>>,
+    ) {
+        if let Decoder::Resp(decoder) = &mut session.decoder
+            && self.coordinator().is_some_and(|coordinator| !coordinator.keeps_one_copy())
+        {
+            keys.into_iter().for_each(|key| decoder.written_keys().note(key));
+        }
+    }
+
+    /// The same for the writes among some requests.
+    #[inline]
+    pub(crate) fn note_writes(&self, session: &mut Session, batch: &Batch<'_>) {
+        let writes = batch.iter().filter(|asked| asked.request.operation.may_change());
+        self.note_written(session, writes.map(|asked| asked.request.full_key()));
+    }
+
+    /// Begins to count the replicas of a key of this core. The answer will be among [`Engine::take_censuses`].
+    pub fn begin_census(
+        &mut self,
+        (asker, key, census): (CensusAsker, Key<'_>, Census),
+        now: Instant,
+        links: &mut impl PeerOutbox,
+    ) {
+        self.coordinate(now, links, |coordinator, turn| {
+            coordinator.take_census(asker.client(), key, census, turn);
+        });
+    }
+}

@@ -1,0 +1,48 @@
+//! What a client of a cluster can ask about its nodes: to be told when they change, and which hold its writes.
+
+use super::invocation::Invocation;
+use super::{Decoded, RespDecoder};
+use crate::resp::options::{SYNTAX, is_on};
+use crate::resp::{RespQuery, WrittenKeys};
+
+/// What a client wants to be told when its node leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MovingEndpoint {
+    /// The address of another node.
+    Address,
+    /// Only that it does. That includes clients who want a host name: nodes know none of each other.
+    None,
+}
+
+impl RespDecoder {
+    /// `CLIENT MAINT_NOTIFICATIONS ON|OFF [MOVING-ENDPOINT-TYPE type]`
+    pub(super) fn choose_notifications<'b>(&mut self, mut call: Invocation<'b, '_>) -> Decoded<'b> {
+        let is_wanted = is_on(call.argument()?)?;
+        let mut words = call.arguments.map(<[u8]>::to_ascii_lowercase);
+        let endpoint = match (words.next().as_deref(), words.next().as_deref(), words.next()) {
+            (None, ..) => MovingEndpoint::Address,
+            (Some(b"moving-endpoint-type"), Some(kind), None) => match kind {
+                b"internal-ip" | b"external-ip" => MovingEndpoint::Address,
+                b"internal-fqdn" | b"external-fqdn" | b"none" => MovingEndpoint::None,
+                _ => return Err(SYNTAX),
+            },
+            _ => return Err(SYNTAX),
+        };
+        if is_wanted && !self.is_version3() {
+            return Err("ERR maintenance notifications are pushes, which need HELLO 3".into());
+        }
+        self.about.get_or_insert_default().moving_endpoint = is_wanted.then_some(endpoint);
+        Ok(call.ask(RespQuery::Maintenance))
+    }
+
+    /// What the client wants to be told when its node leaves; `None` if it takes no such pushes.
+    pub fn moving_endpoint(&self) -> Option<MovingEndpoint> {
+        self.about.as_ref()?.moving_endpoint.filter(|_| self.is_version3())
+    }
+
+    /// The keys that it has written last, as far as the caller notes them.
+    #[inline]
+    pub fn written_keys(&mut self) -> &mut WrittenKeys {
+        &mut self.about.get_or_insert_default().written
+    }
+}

@@ -1,0 +1,99 @@
+//! The keys that a connection has written last, for WAIT to ask about.
+
+use ringlane_types::key::{Database, Key, KeyBuf};
+
+/// This many of the latest keys are kept at least, if they fit.
+const KEYS_KEPT: usize = 32;
+/// Bytes of the latest keys that are kept at least; no key that is longer.
+pub const WRITTEN_BYTES_KEPT: usize = 1024;
+/// What stands before each key: its database and its length.
+const HEAD_BYTES: usize = 3;
+
+/// The latest keys, oldest first. When there are twice as many as must be kept, the older ones go.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WrittenKeys {
+    bytes: Vec<u8>,
+    count: usize,
+    /// The last one was too long.
+    lacks_last: bool,
+}
+
+impl WrittenKeys {
+    /// Notes a write.
+    #[inline]
+    pub fn note(&mut self, key: Key<'_>) {
+        self.lacks_last = key.bytes.len() > WRITTEN_BYTES_KEPT;
+        if self.lacks_last {
+            return;
+        }
+        if self.count == 2 * KEYS_KEPT || self.bytes.len() > 2 * WRITTEN_BYTES_KEPT {
+            self.drop_older();
+        }
+        let [low, high] = (key.bytes.len() as u16).to_le_bytes();
+        self.bytes.extend_from_slice(&[key.database.index() as u8, low, high]);
+        self.bytes.extend_from_slice(key.bytes);
+        self.count += 1;
+    }
+
+    fn drop_older(&mut self) {
+        let mut rest = &self.bytes[..];
+        let kept_bytes = WRITTEN_BYTES_KEPT + KEYS_KEPT * HEAD_BYTES;
+        while self.count > KEYS_KEPT || rest.len() > kept_bytes {
+            take_key(&mut rest);
+            self.count -= 1;
+        }
+        self.bytes.drain(..self.bytes.len() - rest.len());
+    }
+
+    /// The keys, each once; `None` if the last one was too long to be kept.
+    pub fn distinct(&self) -> Option<Vec<KeyBuf>> {
+        let (mut rest, mut keys) = (&self.bytes[..], Vec::<KeyBuf>::new());
+        while let Some(key) = take_key(&mut rest) {
+            if keys.iter().all(|known| known.get() != key) {
+                keys.push(KeyBuf { database: key.database, bytes: key.bytes.to_vec() });
+            }
+        }
+        (!self.lacks_last).then_some(keys)
+    }
+}
+
+fn take_key<'b>(rest: &mut &'b [u8]) -> Option<Key<'b>> {
+    let (&[database, low, high], after) = rest.split_first_chunk::<HEAD_BYTES>()?;
+    let (bytes, after) = after.split_at(u16::from_le_bytes([low, high]).into());
+    *rest = after;
+    Some(Key { database: Database::all().nth(database.into())?, bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(bytes: &[u8]) -> Key<'_> {
+        Key { database: Database::all().last().unwrap(), bytes }
+    }
+
+    #[test]
+    fn the_latest_keys_are_kept_within_a_bound() {
+        for (length, kept) in [(4, KEYS_KEPT), (100, 10), (WRITTEN_BYTES_KEPT, 1)] {
+            let names: Vec<String> = (0..300).map(|number| format!("{number:0length$}")).collect();
+            let mut written = WrittenKeys::default();
+            for (at, name) in names.iter().enumerate() {
+                written.note(key(name.as_bytes()));
+                let keys = written.distinct().unwrap();
+                assert!(keys.len() >= kept.min(at + 1) && written.bytes.len() < 3200);
+                let mut latest = keys.iter().rev().zip(names[..=at].iter().rev());
+                assert!(latest.all(|(kept, name)| kept.get() == key(name.as_bytes())));
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_is_named_once_and_a_long_one_is_missed_until_the_next_write() {
+        let mut written = WrittenKeys::default();
+        written.note(key(b"a"));
+        written.note(key(&[0; WRITTEN_BYTES_KEPT + 1]));
+        assert_eq!(written.distinct(), None);
+        written.note(key(b"a"));
+        assert_eq!(written.distinct().map(|keys| keys.len()), Some(1));
+    }
+}

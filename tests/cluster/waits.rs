@@ -1,0 +1,61 @@
+//! WAIT counts the replicas that really hold a connection's writes.
+
+use std::time::{Duration, Instant};
+
+use crate::THREE_COPIES;
+use crate::live::resp::command;
+use crate::nodes::{Cluster, wait_for};
+use crate::transactions::say;
+
+const ONE_OF_THREE: [&str; 6] = ["--replicas", "3", "--write-quorum", "1", "--read-quorum", "1"];
+
+#[test]
+fn all_replicas_are_counted_after_writes_of_any_kind_through_any_node() {
+    let flags = [&THREE_COPIES[..], &["--cpus", "0,0"]].concat();
+    let Some(cluster) = Cluster::form(4, &flags) else { return };
+    let long = format!("SET long {}", "x".repeat(300_000));
+    let writes: [&[&str]; 7] = [
+        &[],
+        &["SET a 1"],
+        &["MSET a 1 b 2 c 3 d 4"],
+        &["INCR a", "DEL b", "DEL missing", "SETNX a 5"],
+        &["MULTI", "SET {t}a 1", "INCR {t}b", "EXEC", "RENAME {t}a {t}c"],
+        &["SET brief 1 PX 1"],
+        &[&long],
+    ];
+    for node in cluster.up() {
+        for written in writes {
+            // More than there are is not waited for.
+            for wait in ["WAIT 2 0", "WAIT 100 0"] {
+                assert_eq!(say(&mut node.client(), &[written, &[wait]].concat()), [":2"]);
+            }
+        }
+    }
+    let too_long = format!("SET {} 1", "k".repeat(2000));
+    assert!(say(&mut cluster.nodes[0].client(), &[&too_long, "WAIT 1 0"])[0].starts_with("-ERR"));
+}
+
+#[test]
+fn a_replica_that_lacks_the_write_is_not_counted_but_waited_for() {
+    for flags in [THREE_COPIES, ONE_OF_THREE] {
+        let Some(mut cluster) = Cluster::form(3, &flags) else { return };
+        let (mut client, mut other) = (cluster.nodes[0].client(), cluster.nodes[0].client());
+        let id = say(&mut client, &["CLIENT ID"]).remove(0);
+        assert_eq!(say(&mut client, &["SET key 1", "WAIT 2 0"]), [":2"]);
+        cluster.nodes[2].freeze();
+        assert_eq!(say(&mut client, &["SET key 2", "WAIT 1 0"]), [":1"], "{flags:?}");
+        let begun = Instant::now();
+        assert_eq!(say(&mut client, &["WAIT 2 400"]), [":1"], "{flags:?}");
+        assert!(begun.elapsed() >= Duration::from_millis(399));
+
+        client.send(&command(&["WAIT", "2", "0"]));
+        let unblock = format!("CLIENT UNBLOCK {} ERROR", &id[1..]);
+        wait_for("the wait ends", || say(&mut other, &[&unblock]) == [":1"]);
+        assert!(client.line().starts_with("-UNBLOCKED"));
+
+        client.send(&command(&["WAIT", "2", "0"]));
+        cluster.nodes[2].resume();
+        assert_eq!(client.line(), ":2", "{flags:?}");
+        assert_eq!(say(&mut cluster.nodes[2].client(), &["READONLY", "GET key"]), ["2"]);
+    }
+}
