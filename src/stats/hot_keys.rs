@@ -3,6 +3,8 @@
 //! Each core knows a sample of what its own connections ask for, and counts exactly what it requests from other
 //! nodes for connections of any core. A key may be in both: the greater number is nearer to the truth.
 
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -60,18 +62,8 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
 
 /// A key in printable characters: other bytes, and `%`, are percent-encoded.
 pub fn url_encoded(key: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    let mut shown = String::with_capacity(key.len());
-    for &byte in key {
-        if (b'!'..=b'~').contains(&byte) && byte != b'%' {
-            shown.push(char::from(byte));
-        } else {
-            let digits = [byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)]);
-            shown.push('%');
-            digits.into_iter().for_each(|digit| shown.push(char::from(digit)));
-        }
-    }
-    shown
+    const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+    percent_encode(key, ENCODED).collect()
 }
 
 /// How many keys are hot, and the requests per second of the hottest.

@@ -14,6 +14,7 @@ use super::Admin;
 use crate::server::core_message::CoreMessage;
 use crate::server::glommio_fd;
 use crate::server::http::{HttpResponse, HttpStatus};
+use ringlane_types::data::DataWriter;
 use ringlane_types::users::User;
 
 /// Longest answer in bytes; a longer one ends the errand.
@@ -54,10 +55,10 @@ impl Errand {
     /// # Errors
     /// The refusal: 403 if the user lacks a right, 400 for a wrong argument, 503 for any other failure.
     pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Told, HttpResponse> {
-        let mut command = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
-            command.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
-        }
+        let mut command = Vec::new();
+        let mut writer = DataWriter(&mut command);
+        writer.list(words.len());
+        words.iter().for_each(|word| writer.bytes(word));
         let closed =
             || unavailable("the user has too many connections or requests, or has changed");
         self.0.write_all(&command).await.map_err(|_| closed())?;
