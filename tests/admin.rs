@@ -22,7 +22,7 @@ use live::{Server, free_port};
 /// Longest wait for an answer: a test that meets it has found a hang.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// What `/health` says of a standalone node.
-const HEALTHY: &str = "{\"status\":\"ok\"}\n";
+const HEALTHY: &str = "{\"schema\":1,\"status\":\"ok\"}\n";
 
 /// A server of two cores with admin pages.
 struct Node {

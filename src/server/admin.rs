@@ -46,7 +46,7 @@ mod stream;
 
 use keys::KeyPage;
 use login::Visitor;
-use reports::JsonPage;
+use reports::{JsonPage, json_response};
 use stream::AdminStream;
 
 /// Maximum concurrent connections. A further one replaces the one that has been idle or slow for
@@ -251,11 +251,11 @@ impl Admin {
             NodeStatus::Ok => HttpStatus::Ok,
             _ => HttpStatus::Unavailable,
         };
-        HttpResponse { status, content_type: http::JSON, body }
+        HttpResponse { status, ..json_response(body) }
     }
 
     /// The state of this node, and the page that gives the reasons.
-    fn status(&self) -> (NodeStatus, String) {
+    fn status(&self) -> (NodeStatus, serde_json::Value) {
         let members = self.node.members();
         // Until the governor has told of its cluster, this node belongs to none.
         let members = members.as_deref().cloned().unwrap_or_default();
@@ -377,8 +377,8 @@ impl StatsPage {
     fn show(self, snapshot: &Snapshot<'_>) -> HttpResponse {
         let (content_type, body) = match self {
             StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot)),
-            StatsPage::Latency => (http::JSON, stats::latency::page(snapshot)),
-            StatsPage::SlowLog => (http::JSON, stats::slow_log::page(snapshot)),
+            StatsPage::Latency => return json_response(stats::latency::page(snapshot)),
+            StatsPage::SlowLog => return json_response(stats::slow_log::page(snapshot)),
             StatsPage::Topic(topic) => (http::PLAIN_TEXT, stats::lines(topic, snapshot)),
         };
         HttpResponse { status: HttpStatus::Ok, content_type, body }

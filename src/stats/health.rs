@@ -4,10 +4,9 @@
 //! Members report to each other every second. `last_check_ms` is the age of the last report, and `failures` counts
 //! those that have not come since; both are absent for this node itself and for one that was never heard.
 
-use std::fmt::Write;
+use serde_json::{Value, json};
 
 use super::cluster::{ClusterView, health};
-use super::json;
 use ringlane_cluster::governor::MemberStatus;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
@@ -28,8 +27,8 @@ pub enum NodeStatus {
 
 impl NodeStatus {
     /// A page that says nothing else.
-    pub fn page(self) -> String {
-        format!("{{\"status\":\"{}\"}}\n", self.name())
+    pub fn page(self) -> Value {
+        json!({ "status": self.name() })
     }
 
     /// Its name on the pages.
@@ -48,31 +47,25 @@ pub fn report(
     is_stopping: bool,
     cluster: Option<(&ClusterView, Replication)>,
     now: Instant,
-) -> (NodeStatus, String) {
+) -> (NodeStatus, Value) {
     let (status, reason) = judge(is_stopping, cluster);
-    let mut text = format!("{{\"status\":\"{}\"", status.name());
+    let mut page = status.page();
     if let Some(reason) = reason {
-        text.push_str(",\"reason\":");
-        json::string(&mut text, &reason);
+        page["reason"] = reason.into();
     }
-    if let Some((view, _)) = cluster {
-        text.push_str(",\"members\":[");
-        for (number, member) in view.members.iter().enumerate() {
-            text.push_str(if number == 0 { "{\"id\":" } else { ",{\"id\":" });
-            json::string(&mut text, &member.id);
-            write!(text, ",\"state\":\"{}\"", health(member.health)).expect("it is a string");
-            if let Some(age) = member.heard.map(|heard| now.since(heard)) {
-                // The view itself may be as old as a report.
-                let (millis, failures) = (age.as_millis(), age.as_secs().saturating_sub(1));
-                write!(text, ",\"last_check_ms\":{millis},\"failures\":{failures}")
-                    .expect("as above");
-            }
-            text.push('}');
+    let row = |member: &MemberStatus| {
+        let mut row = json!({ "id": &*member.id, "state": health(member.health) });
+        if let Some(age) = member.heard.map(|heard| now.since(heard)) {
+            row["last_check_ms"] = (age.as_millis() as u64).into();
+            // The view itself may be as old as a report.
+            row["failures"] = age.as_secs().saturating_sub(1).into();
         }
-        text.push(']');
+        row
+    };
+    if let Some((view, _)) = cluster {
+        page["members"] = view.members.iter().map(row).collect();
     }
-    text.push_str("}\n");
-    (status, text)
+    (status, page)
 }
 
 fn judge(
@@ -127,30 +120,26 @@ mod tests {
         let strict = Replication::new(3, 2, 2).expect("valid");
         let members = vec![member("a", Health::Alive), member("b\"", Health::Suspect)];
         let mut view = ClusterView { epoch: 3, members, ..ClusterView::default() };
-        let listed = |state: &str| {
-            format!(
-                "[{{\"id\":\"a\",\"state\":\"alive\"}},{{\"id\":\"b\\\"\",\"state\":\"{state}\"}}]}}\n"
-            )
-        };
+        let listed =
+            |state| json!([{ "id": "a", "state": "alive" }, { "id": "b\"", "state": state }]);
         let page = |view: &ClusterView| report(false, Some((view, strict)), now);
-        let ok = format!("{{\"status\":\"ok\",\"members\":{}", listed("suspect"));
+        let ok = json!({ "status": "ok", "members": listed("suspect") });
         assert_eq!(page(&view), (NodeStatus::Ok, ok));
         view.members[1].health = Health::Dead;
-        let reason = "\"reason\":\"1 members are alive, requests need 2\"";
-        let text = format!("{{\"status\":\"no quorum\",{reason},\"members\":{}", listed("dead"));
-        assert_eq!(page(&view), (NodeStatus::NoQuorum, text));
-        view.members[1] = MemberStatus { weight: None, ..member("b\"", Health::Alive) };
+        let reason = "1 members are alive, requests need 2";
+        let short = json!({ "status": "no quorum", "reason": reason, "members": listed("dead") });
+        assert_eq!(page(&view), (NodeStatus::NoQuorum, short));
+        view.members[1] = MemberStatus { weight: None, ..member("b", Health::Alive) };
         assert_eq!(page(&view).0, NodeStatus::NoQuorum, "who is about to join holds no keys");
         view.members[1].heard = Some(Instant::from_millis(5500));
-        assert!(page(&view).1.ends_with("\"last_check_ms\":4500,\"failures\":3}]}\n"));
+        let heard = json!({ "id": "b", "state": "alive", "last_check_ms": 4500, "failures": 3 });
+        assert_eq!(page(&view).1["members"][1], heard);
         let forming =
             ClusterView { awaits: Some("waiting for b".into()), ..ClusterView::default() };
-        let text = "{\"status\":\"forming\",\"reason\":\"waiting for b\",\"members\":[]}\n";
-        assert_eq!(page(&forming), (NodeStatus::Forming, text.into()));
-        assert_eq!(report(false, None, now), (NodeStatus::Ok, "{\"status\":\"ok\"}\n".into()));
-        assert_eq!(
-            report(true, None, now),
-            (NodeStatus::Draining, "{\"status\":\"draining\"}\n".into())
-        );
+        let waits = json!({ "status": "forming", "reason": "waiting for b", "members": [] });
+        assert_eq!(page(&forming), (NodeStatus::Forming, waits));
+        assert_eq!(report(false, None, now), (NodeStatus::Ok, json!({ "status": "ok" })));
+        let draining = json!({ "status": "draining" });
+        assert_eq!(report(true, None, now), (NodeStatus::Draining, draining));
     }
 }

@@ -3,7 +3,7 @@
 //! Names are those of the text protocol (`items:3:number`), so that users of `stats` know them.
 //! Values that every JSON parser reads as the same number are numbers; everything else is a string.
 
-use std::fmt::Write;
+use serde_json::{Map, Value};
 
 use super::{Snapshot, Topic, render as render_topic};
 
@@ -24,24 +24,17 @@ pub const TOPICS: [(&str, Topic); 7] = [
 ];
 
 /// Renders some of [`TOPICS`].
-pub fn render(topics: &[(&str, Topic)], snapshot: &Snapshot<'_>) -> String {
-    let mut text = String::with_capacity(16 << 10);
-    write!(text, "{{\"schema\":{SCHEMA}").expect("a string takes everything");
-    for &(name, topic) in topics {
-        write!(text, ",\n\"{name}\":{{").expect("a string takes everything");
-        let mut first = true;
+pub fn render(topics: &[(&str, Topic)], snapshot: &Snapshot<'_>) -> Value {
+    let object = |topic| {
+        let mut fields = Map::new();
         render_topic(topic, snapshot, &mut |name, value| {
-            text.push_str(if first { "\n" } else { ",\n" });
-            first = false;
-            string(&mut text, &name.to_string());
-            text.push(':');
-            let value = value.to_string();
-            if is_number(&value) { text.push_str(&value) } else { string(&mut text, &value) }
+            let text = value.to_string();
+            let number = text.parse().ok().filter(|_| is_number(&text));
+            fields.insert(name.to_string(), number.map_or(Value::String(text), Value::Number));
         });
-        text.push('}');
-    }
-    text.push_str("}\n");
-    text
+        fields
+    };
+    topics.iter().map(|&(name, topic)| (name, object(topic))).collect()
 }
 
 /// Whether `text` is a JSON number: digits, optionally a fraction, no leading zeros.
@@ -49,21 +42,6 @@ pub fn is_number(text: &str) -> bool {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     digits(whole) && digits(fraction) && (whole == "0" || !whole.starts_with('0'))
-}
-
-/// Appends `value` in quotes, escaped.
-pub(super) fn string(text: &mut String, value: &str) {
-    text.push('"');
-    for char in value.chars() {
-        match char {
-            '"' | '\\' => text.extend(['\\', char]),
-            char if char.is_control() => {
-                write!(text, "\\u{:04x}", char as u32).expect("a string takes everything");
-            }
-            char => text.push(char),
-        }
-    }
-    text.push('"');
 }
 
 #[cfg(test)]
@@ -78,12 +56,5 @@ mod tests {
         for other in ["", "-1", "007", "0.1.0", ".5", "5.", "1e9", "yes", "NULL", "0x7"] {
             assert!(!is_number(other), "{other}");
         }
-    }
-
-    #[test]
-    fn strings_are_escaped() {
-        let mut text = String::new();
-        string(&mut text, "a\"b\\c\nd\u{1}é");
-        assert_eq!(text, "\"a\\\"b\\\\c\\u000ad\\u0001é\"");
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
 }
 
 /// The same as JSON.
-pub fn page(snapshot: &Snapshot<'_>) -> String {
+pub fn page(snapshot: &Snapshot<'_>) -> Value {
     let object = |times: &LatencyHistogram| -> Map<String, Value> {
         figures(times).into_iter().map(|(name, value)| (name.into(), value.into())).collect()
     };
@@ -77,13 +77,11 @@ pub fn page(snapshot: &Snapshot<'_>) -> String {
         fields.insert("command".into(), command.into());
         fields
     });
-    let page = json!({
-        "schema": super::json::SCHEMA,
+    json!({
         "windows": windows.collect::<Map<String, Value>>(),
         "commands": commands.collect::<Vec<_>>(),
         "untimed_calls": snapshot.sum(|core| core.latency.untimed),
-    });
-    format!("{page}\n")
+    })
 }
 
 /// The answer to LATENCY HISTOGRAM for Redis' commands with these names, or for all. As in Redis, the name of a

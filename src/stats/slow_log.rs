@@ -65,14 +65,14 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
 }
 
 /// The same as JSON, with all entries.
-pub fn page(snapshot: &Snapshot<'_>) -> String {
+pub fn page(snapshot: &Snapshot<'_>) -> Value {
     let entries = snapshot.slow_log.entries().map(|(id, entry)| {
         let fields = fields(entry).chain([("id", id.into())]);
         fields.map(|(name, value)| (name.into(), value)).collect::<Map<String, Value>>()
     });
-    let mut page = json!({ "schema": super::json::SCHEMA, "entries": entries.collect::<Vec<_>>() });
+    let mut page = json!({ "entries": entries.collect::<Vec<_>>() });
     summary(snapshot).into_iter().for_each(|(name, value)| page[name] = value);
-    format!("{page}\n")
+    page
 }
 
 /// Writes the latest `count` entries as Redis does: number, time, microseconds, words, address and name.

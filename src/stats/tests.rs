@@ -362,23 +362,15 @@ fn json_has_every_topic_with_its_names() {
     with_snapshot(
         |cores| busy_cores(cores),
         |snapshot| {
-            let text = json::render(&json::TOPICS, snapshot);
-            for part in [
-                "{\"schema\":1,\n\"general\":{\n\"pid\":42,",
-                "\"version\":\"",
-                "\"settings\":{",
-                "\"domain_socket\":\"NULL\"",
-                "\"items\":{},\n",
-                "\"slabs\":{\n\"4:chunk_size\":96,",
-                "\"7:addr\":\"tcp:127.0.0.1:11211\"",
-                "\"core:1:forwarded\":1",
-                "\"cluster\":{\n\"cluster_enabled\":0}",
-            ] {
-                assert!(text.contains(part), "no {part} in {text}");
-            }
-            let count = |char| text.matches(char).count();
-            assert_eq!((count('{'), count('}')), (8, 8));
-            assert!(text.ends_with("}}\n") && !text.contains(",\n}"), "{text}");
+            let page = json::render(&json::TOPICS, snapshot);
+            assert_eq!(page["general"]["pid"], 42);
+            assert!(page["general"]["version"].is_string());
+            assert_eq!(page["settings"]["domain_socket"], "NULL");
+            assert_eq!(page["items"], serde_json::json!({}));
+            assert_eq!(page["slabs"]["4:chunk_size"], 96);
+            assert_eq!(page["conns"]["7:addr"], "tcp:127.0.0.1:11211");
+            assert_eq!(page["cores"]["core:1:forwarded"], 1);
+            assert_eq!(page["cluster"], serde_json::json!({ "cluster_enabled": 0 }));
         },
     );
 }

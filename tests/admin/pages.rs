@@ -25,6 +25,14 @@ fn rows(list: &Value) -> &[Value] {
 }
 
 #[test]
+fn every_page_of_json_names_its_schema() {
+    let node = Node::start();
+    for path in "health ready whoami stats config hotkeys clients latency slowlog".split(' ') {
+        node.json(&format!("/{path}"));
+    }
+}
+
+#[test]
 fn the_console_comes_with_rules_for_browsers() {
     let node = Node::start();
     for (path, media_type) in [("/", "text/html"), ("/console/main.js", "text/javascript")] {

@@ -67,7 +67,7 @@ impl Admin {
         user: Option<&User>,
     ) -> Result<HttpResponse, HttpResponse> {
         Ok(json_response(match page {
-            JsonPage::Stats => return self.stats(request).await,
+            JsonPage::Stats => self.stats(request).await?,
             JsonPage::Whoami => self.whoami(user),
             JsonPage::Config => self.settings(),
             JsonPage::HotKeys => self.with_snapshot(StatsRequest::Totals, hot_keys).await?,
@@ -95,7 +95,7 @@ impl Admin {
     }
 
     /// All topics, or those of `?topics=`: listing the connections takes the cores longer than all the others.
-    async fn stats(&self, request: &HttpRequest<'_>) -> Result<HttpResponse, HttpResponse> {
+    async fn stats(&self, request: &HttpRequest<'_>) -> Result<Value, HttpResponse> {
         let mut topics = TOPICS.to_vec();
         if let Some(wanted) = request.parameter("topics") {
             let wanted = || wanted.split(|&byte| byte == b',');
@@ -107,8 +107,7 @@ impl Admin {
         }
         let has_connections = topics.iter().any(|(_, topic)| *topic == Topic::Connections);
         let needs = if has_connections { StatsRequest::Connections } else { StatsRequest::Totals };
-        let body = self.with_snapshot(needs, |it| stats_json::render(&topics, it)).await?;
-        Ok(HttpResponse { status: HttpStatus::Ok, content_type: http::JSON, body })
+        self.with_snapshot(needs, |it| stats_json::render(&topics, it)).await
     }
 
     fn whoami(&self, user: Option<&User>) -> Value {
