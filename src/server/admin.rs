@@ -37,6 +37,7 @@ use ringlane_types::time::Instant as WallTime;
 
 mod console;
 mod errand;
+mod flush;
 mod keys;
 mod login;
 mod meanings;
@@ -53,7 +54,7 @@ use stream::AdminStream;
 /// longest, so that held connections cannot lock out a health check.
 const CONNECTIONS_MAX: usize = 32;
 /// Descriptors needed for them: each has a second one, through which others close it, and one more may just be
-/// closing. Users may run an [`errand`] besides.
+/// closing. Users may run an [`errand`] besides; without users only a flush does, which fails if none is left.
 pub(super) const fn files_max(has_users: bool) -> u64 {
     (3 + has_users as u64) * CONNECTIONS_MAX as u64
 }
@@ -231,6 +232,7 @@ impl Admin {
             Page::Console(file) => Ok(file.response()),
             Page::Health => Ok(self.health(user().await.is_ok())),
             Page::Ready => Ok(self.ready()),
+            Page::Flush => self.flush(request, visitor).await,
             Page::Stats(page) => {
                 user().await?;
                 self.with_snapshot(page.needs(), |snapshot| page.show(snapshot)).await
@@ -306,6 +308,7 @@ enum Page {
     Console(&'static console::File),
     Health,
     Ready,
+    Flush,
     Stats(StatsPage),
     Json(JsonPage),
     Keys(KeyPage),
@@ -317,6 +320,7 @@ impl Page {
         match path {
             b"/health" => Some(Page::Health),
             b"/ready" => Some(Page::Ready),
+            b"/flush" => Some(Page::Flush),
             _ => (console::File::at(path).map(Page::Console))
                 .or(StatsPage::at(path).map(Page::Stats))
                 .or(JsonPage::at(path).map(Page::Json))
@@ -326,6 +330,8 @@ impl Page {
 
     fn check_method(self, method: Method) -> Result<(), HttpResponse> {
         let allowed = match (self, method) {
+            (Page::Flush, Method::Post) => return Ok(()),
+            (Page::Flush, _) => "POST",
             (_, Method::Get | Method::Head) | (Page::Keys(KeyPage::One), Method::Delete) => {
                 return Ok(());
             }

@@ -60,8 +60,8 @@ impl ReplyTo {
 pub enum CoreMessage {
     /// A connection that the sender accepted and hands to the receiver, which has fewer.
     Connection(OwnedFd, ListenerKind, Option<Box<super::quota::QuotaShare>>),
-    /// A connection of the admin port, which has counted it, on behalf of the user with this name.
-    Errand(OwnedFd, ListenerKind, Box<[u8]>),
+    /// A connection of the admin port, which has counted it, on behalf of the user with this name, if there are users.
+    Errand(OwnedFd, ListenerKind, Option<Box<[u8]>>),
     /// A query, to be answered by [`CoreMessage::Reply`] with the same number.
     Query(u32, CoreQuery),
     /// The reply to a query of the receiver.

@@ -96,6 +96,8 @@ pub(super) struct HttpRequest<'b> {
     /// Whether it has the field `Ringlane-Console`. A browser lets a page of another origin send that only after
     /// the server has agreed, which this one never does.
     pub is_from_console: bool,
+    /// Whether a body follows, which nobody reads.
+    pub has_body: bool,
     /// Whether the client may send another request on the connection.
     pub keep_alive: bool,
     /// Length of the head in bytes.
@@ -196,6 +198,7 @@ fn request_line(line: &[u8]) -> Result<HttpRequest<'_>, HttpStatus> {
         authorization: None,
         has_origin: false,
         is_from_console: false,
+        has_body: false,
         keep_alive,
         head_bytes: 0,
     })
@@ -218,7 +221,7 @@ fn header<'b>(field: &'b [u8], request: &mut HttpRequest<'b>) -> Result<(), Http
     let has_body = name.eq_ignore_ascii_case(b"transfer-encoding")
         || name.eq_ignore_ascii_case(b"content-length") && value != b"0";
     if has_body {
-        request.keep_alive = false;
+        (request.has_body, request.keep_alive) = (true, false);
     }
     if name.eq_ignore_ascii_case(b"authorization") {
         request.authorization = Some(value);

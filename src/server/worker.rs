@@ -478,7 +478,7 @@ impl Worker {
             CoreMessage::Connection(socket, kind, share) => _ = self.open(socket, kind, share),
             CoreMessage::Errand(socket, kind, user) => {
                 let index = self.open(socket, kind, None);
-                self.core.begin_as(index, [&*user]);
+                self.core.begin_as(index, user.as_deref());
             }
             CoreMessage::Query(number, query) => {
                 let reply = self.core.answer_query(query);

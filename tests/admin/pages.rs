@@ -62,6 +62,55 @@ fn a_node_without_users_shows_no_keys_and_deletes_none() {
 }
 
 #[test]
+fn a_flush_takes_what_it_names_and_is_not_for_web_pages() {
+    let node = Node::start();
+    let (mut first, mut second) = (node.server.connect(), node.server.connect());
+    (0..8).for_each(|key| first.store(&key.to_string(), b"value"));
+    let mut redis = |words: &[&str]| {
+        second.send(&resp::command(words));
+        second.line()
+    };
+    assert_eq!([redis(&["SELECT", "1"]), redis(&["SET", "a", "b"])], ["+OK"; 2]);
+    let ask = |node: &Node, line: &str, fields: &str| {
+        node.raw(format!("{line} HTTP/1.0\r\n{fields}\r\n").as_bytes())[9..12].to_owned()
+    };
+    for (line, fields, status) in [
+        ("GET /flush", "", "405"),
+        ("POST /flush", "Origin: http://localhost\r\nRinglane-Console: 1\r\n", "403"),
+        ("POST /flush", "Content-Length: 4\r\n\r\ndb=2", "400"),
+        ("POST /flush?database=2", "", "400"),
+        ("POST /flush?db=99", "", "400"),
+        ("POST /flush?db=2", "", "200"),
+    ] {
+        assert_eq!(ask(&node, line, fields), status, "{line} {fields}");
+        assert!(first.fetch("0").is_some() && redis(&["EXISTS", "a"]) == ":1", "{line} {fields}");
+    }
+    assert_eq!(ask(&node, "POST /flush?db=0", ""), "200");
+    assert!((0..8).all(|key| first.fetch(&key.to_string()).is_none()));
+    assert_eq!(redis(&["EXISTS", "a"]), ":1");
+    assert_eq!(ask(&node, "POST /flush", ""), "200");
+    assert_eq!(redis(&["EXISTS", "a"]), ":0");
+    assert_eq!(ask(&Node::start_with(&["--disable-flush-all"]), "POST /flush", ""), "403");
+}
+
+#[test]
+fn connections_that_read_none_of_their_pages_keep_no_health_check_out() {
+    let node = Node::start();
+    let pages = "POST /flush HTTP/1.1\r\n\r\nGET /cluster/distribution HTTP/1.1\r\n\r\n".to_owned()
+        + &"GET /console/main.js HTTP/1.1\r\n\r\n".repeat(100);
+    let mut held = Vec::new();
+    for _ in 0..3 {
+        for mut stream in (0..32).map(|_| node.connect()) {
+            stream.write_all(pages.as_bytes()).expect("it takes requests");
+            // It has its place, and leaves the rest unread.
+            stream.read_exact(&mut [0; 1]).expect("an answer begins");
+            held.push(stream);
+        }
+        assert_eq!(["/health", "/ready"].map(|path| node.status(path)), [200; 2]);
+    }
+}
+
+#[test]
 fn stats_has_the_topics_that_are_asked_for() {
     let node = Node::start();
     assert!(node.json("/stats")["conns"].is_object());

@@ -83,6 +83,30 @@ fn fields(login: &str) -> String {
 }
 
 #[test]
+fn a_flush_needs_the_rights_of_its_command_and_reaches_other_nodes() {
+    let admin = format!("127.0.0.1:{}", free_port());
+    let Some([scene, other]) = Scene::cluster(&["--admin", &admin]) else { return };
+    let console = Console::of(scene, admin);
+    assert_eq!(console.0.redis("root", "ACL SETUSER sweeper on >secret ~* +flushall"), "+OK");
+    let keys = "a b c d e f g h";
+    keys.split(' ').for_each(|key| assert_eq!(other.redis("root", &format!("SET {key} 1")), "+OK"));
+    let left = || other.redis("root", &format!("EXISTS {keys}"));
+    for (login, line, status) in [
+        ("root:wrong", "POST /flush", 401),
+        ("tenant:secret", "POST /flush", 403),
+        ("tenant:secret", "POST /flush?db=0", 403),
+        ("sweeper:secret", "POST /flush?db=0", 403),
+    ] {
+        assert_eq!(console.ask(login, line).0, status, "{login} {line}");
+    }
+    let from_page = fields("root:secret") + "Origin: null\r\n";
+    assert!(console.raw("POST /flush", &from_page).starts_with("HTTP/1.1 403"));
+    assert_eq!(left(), ":8");
+    assert_eq!(console.json("sweeper", "POST /flush")["flushed"], true);
+    assert!(soon(|| left() == ":0"));
+}
+
+#[test]
 fn the_page_is_for_anybody_and_all_data_for_users_with_the_right_to_stats() {
     let Some(console) = Console::start() else { return };
     for page in ["/", "/console/main.js", "/ready"] {

@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use glommio::net::TcpStream;
 
-use super::Admin;
+use super::reports::bad_request;
+use super::{Admin, PATIENCE, within};
 use crate::server::core_message::CoreMessage;
 use crate::server::glommio_fd;
 use crate::server::http::{HttpResponse, HttpStatus};
@@ -34,22 +35,56 @@ pub(super) enum Told {
 }
 
 impl Admin {
-    /// Opens a connection for `user`, which counts against the node's limit and the user's quota.
+    /// Opens a connection for `user`, which counts against the node's limit and the user's quota. `None` on a
+    /// node without users.
     ///
     /// # Errors
     /// The refusal, if there is no room for it.
-    pub(super) fn errand(&self, user: &User) -> Result<Errand, HttpResponse> {
+    pub(super) fn errand(&self, user: Option<&User>) -> Result<Errand, HttpResponse> {
         let (node, kind) = (&self.node, self.node.config.unix_kind());
         let pair = UnixStream::pair().ok().filter(|_| node.admit(kind));
         let (near, far) = pair.ok_or_else(|| unavailable("the node has too many connections"))?;
         let core = node.least_loaded_core(0);
         node.cores[core].connections.fetch_add(1, Ordering::Relaxed);
-        self.mesh.send(core, CoreMessage::Errand(far.into(), kind, user.name.clone()));
+        let name = user.map(|user| user.name.clone());
+        self.mesh.send(core, CoreMessage::Errand(far.into(), kind, name));
         Ok(Errand(glommio_fd::stream(near.into())))
+    }
+
+    /// The database that a parameter names.
+    ///
+    /// # Errors
+    /// The refusal, if the node has none of this number.
+    pub(super) fn database(&self, parameter: &[u8]) -> Result<u8, HttpResponse> {
+        let is_it = |number: &u8| number.to_string().as_bytes() == parameter;
+        let found = (0..self.node.config.databases).find(is_it);
+        found.ok_or_else(|| bad_request("this node has no such database"))
     }
 }
 
+/// The outcome of what is asked on an errand.
+///
+/// # Errors
+/// Its refusal, or one for taking too long.
+pub(super) async fn in_time<T>(
+    asking: impl Future<Output = Result<T, HttpResponse>>,
+) -> Result<T, HttpResponse> {
+    let late = || Err(unavailable("no answer in time: what was asked may still be done"));
+    within(PATIENCE, asking).await.unwrap_or_else(late)
+}
+
 impl Errand {
+    /// Has a new errand use a database. The first one is not asked for, since that takes a right of its own.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn select(&mut self, database: u8) -> Result<(), HttpResponse> {
+        if database != 0 {
+            self.ask(&[b"SELECT", database.to_string().as_bytes()]).await?;
+        }
+        Ok(())
+    }
+
     /// The answer to a command of Redis.
     ///
     /// # Errors

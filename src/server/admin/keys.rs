@@ -8,9 +8,9 @@
 use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
 
-use super::errand::{Errand, unavailable};
-use super::reports::{bad_request, json_response, wanted_key};
-use super::{Admin, PATIENCE, within};
+use super::Admin;
+use super::errand::{Errand, in_time, unavailable};
+use super::reports::{json_response, wanted_key};
 use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use crate::stats::url_encoded;
 use ringlane_types::users::User;
@@ -60,24 +60,17 @@ impl Admin {
     ) -> Result<HttpResponse, HttpResponse> {
         let help = "keys are shown to users only: start the node with --auth-file";
         let user = user.ok_or_else(|| HttpResponse::text(HttpStatus::Forbidden, help))?;
-        let mut errand = self.errand(user)?;
+        let database = request.parameter("db").map_or(Ok(0), |number| self.database(&number))?;
+        let mut errand = self.errand(Some(user))?;
         let asking = async {
-            // Only if need be, since it takes a right of its own.
-            if let Some(database) = request.parameter("db").filter(|number| number != b"0") {
-                let is_known = |number: usize| number.to_string().as_bytes() == database;
-                if !(0..self.node.config.limits().databases.into()).any(is_known) {
-                    return Err(bad_request("this node has no such database"));
-                }
-                errand.ask(&[b"SELECT", &database]).await?;
-            }
+            errand.select(database).await?;
             match (page, request.method) {
                 (KeyPage::List, _) => list(&mut errand, request).await,
                 (KeyPage::One, Method::Delete) => delete(&mut errand, &wanted_key(request)?).await,
                 (KeyPage::One, _) => show(&mut errand, &wanted_key(request)?).await,
             }
         };
-        let late = || unavailable("no answer in time: what was asked may still be done");
-        within(PATIENCE, asking).await.ok_or_else(late)?.map(json_response)
+        in_time(asking).await.map(json_response)
     }
 }
 

@@ -37,6 +37,22 @@ impl Admin {
         visitor: &Visitor<'_>,
         command: MemcachedCommand,
     ) -> Result<Option<Arc<User>>, HttpResponse> {
+        let user = self.identify(request, visitor).await?;
+        if let Some(user) = &user {
+            self.check_right(user, command.spec())?;
+        }
+        Ok(user)
+    }
+
+    /// The user from whom a request comes; `None` on a node without users.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn identify(
+        &self,
+        request: &HttpRequest<'_>,
+        visitor: &Visitor<'_>,
+    ) -> Result<Option<Arc<User>>, HttpResponse> {
         if self.node.config.auth_file.is_none() {
             return Ok(None);
         }
@@ -50,9 +66,7 @@ impl Admin {
         };
         // Browsers answer Basic with a dialog of their own, and remember the password until they are closed.
         let scheme = if request.is_from_console { "Bearer" } else { "Basic" };
-        let user = user.map_err(|why| HttpResponse::text(HttpStatus::Unauthorized(scheme), why))?;
-        self.check_right(&user, command.spec())?;
-        Ok(Some(user))
+        user.map(Some).map_err(|why| HttpResponse::text(HttpStatus::Unauthorized(scheme), why))
     }
 
     /// Checks that `user` has the right to a command.

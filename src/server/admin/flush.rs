@@ -1,0 +1,49 @@
+//! `POST /flush` removes all items, and `POST /flush?db=N` those of one database: Redis' `FLUSHALL` and `FLUSHDB` on
+//! an [errand](super::errand), so rights, `--disable-flush-all` and the way to other nodes are theirs.
+//!
+//! Web pages may not ask for it, as they may not steer a cluster. Browsers name the origin of every POST, also of one
+//! to the page's own, so this stops a page whose name is pointed at the node as well.
+
+use serde_json::json;
+
+use super::Admin;
+use super::errand::in_time;
+use super::login::Visitor;
+use super::reports::{bad_request, json_response};
+use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
+
+impl Admin {
+    /// Flushes for a user with the right to, or on a node without users for a client on its machine.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn flush(
+        &self,
+        request: &HttpRequest<'_>,
+        visitor: &Visitor<'_>,
+    ) -> Result<HttpResponse, HttpResponse> {
+        let forbidden = |why| Err(HttpResponse::text(HttpStatus::Forbidden, why));
+        if request.has_origin {
+            return forbidden("commands are not taken from web pages");
+        }
+        let user = self.identify(request, visitor).await?;
+        if user.is_none() && !visitor.is_local {
+            return forbidden("without --auth-file, only the node's own machine may flush here");
+        }
+        // A misspelt parameter must not widen the flush to all databases.
+        let query = &request.target[request.path().len()..];
+        let database = match query.strip_prefix(b"?db=") {
+            _ if request.has_body => return Err(bad_request("a flush takes no body")),
+            Some(number) => Some(self.database(number)?),
+            None if query.is_empty() => None,
+            None => return Err(bad_request("the only parameter is db")),
+        };
+        let mut errand = self.errand(user.as_deref())?;
+        in_time(async {
+            errand.select(database.unwrap_or(0)).await?;
+            errand.ask(&[if database.is_some() { b"FLUSHDB" } else { b"FLUSHALL" }]).await
+        })
+        .await?;
+        Ok(json_response(json!({ "flushed": true, "db": database })))
+    }
+}
