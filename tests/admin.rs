@@ -11,6 +11,8 @@ mod monitoring;
 mod pages;
 #[path = "admin/slow_log.rs"]
 mod slow_log;
+#[path = "admin/watching.rs"]
+mod watching;
 
 use std::collections::HashMap;
 use std::io::{Read, Write};

@@ -122,6 +122,10 @@ fn difference(command: RespCommand) -> &'static str {
         }
         AclList => "Without hashes of passwords.",
         AclLog => "`object` is always the command; clients are not described.",
+        Monitor => {
+            "Of all protocols, and with filters. Who reads too slowly misses lines; see \
+             [watching requests](operating.md#watching-requests)."
+        }
         SlowLogGet => {
             "Of all protocols, with the time that they waited; of the arguments only the first key. See \
              [the slow log](operating.md#slow-log)."
@@ -158,7 +162,7 @@ const MISSING: &[(&str, &str)] = &[
         "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",
     ),
     ("Signals end a node", "SHUTDOWN"),
-    ("Requests are not copied to anybody, and there is nothing to debug", "DEBUG LOLWUT MONITOR"),
+    ("There is nothing to debug", "DEBUG LOLWUT"),
 ];
 
 fn tables() -> String {

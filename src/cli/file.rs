@@ -101,6 +101,7 @@ mod tests {
             disable-flush-all = true
             enable-shutdown = true
             disable-dumping = true
+            disable-watch = true
             notify-keyspace-events = "KEA"
             change-channel = "changes"
             prefix-delimiter = ":"

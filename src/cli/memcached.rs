@@ -27,9 +27,6 @@ pub struct MemcachedFlags {
     /// Ignored: a connection's turn serves what one receive buffer holds.
     #[arg(short = 'R', long = "max-reqs-per-event", value_name = "COUNT", hide = true)]
     requests_per_event: Option<PositiveNumber>,
-    /// Ignored: watch is always refused.
-    #[arg(short = 'W', long = "disable-watch", hide = true)]
-    watch_disabled: bool,
     /// Ignored: slab class sizes are fixed.
     #[arg(short = 'f', long = "slab-growth-factor", value_name = "FACTOR", hide = true)]
     growth_factor: Option<GrowthFactor>,
@@ -237,7 +234,7 @@ mod tests {
             assert!(note.contains(name), "{name}: {note}");
         }
         assert_eq!(settings, Settings::default());
-        assert_eq!(parse("-R 20 -W").expect("harmless").apply(&mut settings), None);
+        assert_eq!(parse("-R 20").expect("harmless").apply(&mut settings), None);
     }
 
     #[test]

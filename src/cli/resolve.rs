@@ -105,6 +105,7 @@ fn permissions(settings: &Settings) -> Permissions {
         flush: !settings.disable_flush_all.unwrap_or(false),
         shutdown: settings.enable_shutdown.unwrap_or(false),
         dump: !settings.disable_dumping.unwrap_or(false),
+        watch: ![settings.disable_watch, settings.disable_dumping].contains(&Some(true)),
     }
 }
 
@@ -419,7 +420,8 @@ mod tests {
 
     #[test]
     fn permissions_follow_memcacheds_flags() {
-        let closed = Permissions { cas: false, flush: false, shutdown: true, dump: false };
+        let closed =
+            Permissions { cas: false, flush: false, shutdown: true, dump: false, watch: false };
         assert_eq!(config("-C -F -A -X", &host()).permissions, closed);
         assert_eq!(config("", &host()).permissions, Permissions::default());
     }

@@ -227,6 +227,9 @@ pub struct Settings {
     /// Refuse commands that list keys (lru_crawler metadump, stats cachedump)
     #[arg(short = 'X', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = CLIENTS)]
     pub disable_dumping: Option<bool>,
+    /// Refuse watch and MONITOR, as --disable-dumping does too
+    #[arg(short = 'W', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = CLIENTS)]
+    pub disable_watch: Option<bool>,
 
     /// Keyspace notifications, as Redis flags such as KEA [default: none]
     #[arg(long, value_name = "LETTERS", help_heading = CLIENTS)]

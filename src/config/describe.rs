@@ -100,6 +100,7 @@ fn allowed(permissions: Permissions) -> String {
         ("flush_all", permissions.flush),
         ("shutdown", permissions.shutdown),
         ("listing keys", permissions.dump),
+        ("watching", permissions.watch),
     ]
     .into_iter()
     .filter_map(|(name, allowed)| allowed.then_some(name))

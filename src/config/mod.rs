@@ -186,11 +186,13 @@ pub struct Permissions {
     pub shutdown: bool,
     /// Listing keys: `lru_crawler metadump`, `mgdump`, `stats cachedump`, KEYS, SCAN (`-X` disables it).
     pub dump: bool,
+    /// `watch` and MONITOR (`-W` disables them, and so does `-X`).
+    pub watch: bool,
 }
 
 impl Default for Permissions {
     fn default() -> Self {
-        Self { cas: true, flush: true, shutdown: false, dump: true }
+        Self { cas: true, flush: true, shutdown: false, dump: true, watch: true }
     }
 }
 

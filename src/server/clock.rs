@@ -42,6 +42,11 @@ impl Clock {
         (Instant::from_millis(unix.as_millis() as u64), uptime.as_micros() as u32)
     }
 
+    /// The current time in Unix microseconds.
+    pub fn unix_micros(&self) -> u64 {
+        (self.unix_at_start + self.uptime()).as_micros() as u64
+    }
+
     /// Microseconds since the node started, for short spans: they wrap.
     #[inline]
     pub fn micros(&self) -> u32 {

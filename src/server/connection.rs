@@ -154,6 +154,7 @@ impl Connection {
             || self.session.is_receiving_value()
             || self.session.pipeline.has_deferred()
             || self.session.has_messages
+            || self.lists.contains(List::Watching)
     }
 
     /// Whether answers to requests that arrived with the current one are still to be sent.
@@ -316,6 +317,7 @@ impl Connection {
         let waits = self.owes_answers()
             || self.session.has_transaction()
             || self.lists.has_place_in_queue()
+            || self.lists.contains(List::Watching)
             || self.lists.contains(List::Throttled);
         if is_recent || waits || self.session.has_subscribed() {
             return false;

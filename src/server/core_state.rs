@@ -48,6 +48,7 @@ mod timing;
 mod transactions;
 mod uploads;
 mod waiting;
+mod watching;
 
 use announcements::Announcements;
 use blocking::Waits;
@@ -60,6 +61,7 @@ use stalled::Watches;
 use stats::EdgeStats;
 use strangers::Strangers;
 use waiting::Waiting;
+use watching::Watching;
 
 /// Quantum of one connection: requests processed before the others get their turn. The cost of one
 /// is bounded by the buffer limits; most cost less than a tenth of a microsecond.
@@ -115,6 +117,8 @@ pub(super) struct CoreState {
     replica_waits: ReplicaWaits,
     /// What clients are told of changes of the cluster.
     announcements: Announcements,
+    /// Clients that are sent what others do.
+    watching: Watching,
     /// Answers of a command for tests.
     #[cfg(test)]
     later: commands::later::Later,
@@ -182,6 +186,7 @@ impl CoreState {
             waits: Waits::default(),
             replica_waits: ReplicaWaits::default(),
             announcements: Announcements::default(),
+            watching: Watching::default(),
             #[cfg(test)]
             later: Default::default(),
             sampler: Sampler::default(),
@@ -370,7 +375,9 @@ impl CoreState {
         loop {
             let context =
                 Context { limits: &limits, now: self.now, hash_secret: &secret, scratch: &scratch };
+            self.attribute_to(Some(index));
             let fed = self.feed(index, &input[at..], &context, outbound);
+            self.attribute_to(None);
             connection = self.connections.at(index);
             at += fed.consumed;
             match fed.stop {
@@ -490,6 +497,7 @@ impl CoreState {
             {
                 connection.abort();
                 self.counters.idle_kicks += 1;
+                self.show_connection(index, Some("idle_timeout"));
                 self.mark_dirty(index);
             }
         }
@@ -508,6 +516,7 @@ impl CoreState {
     }
 
     pub(super) fn remove(&mut self, index: u32) {
+        self.forget_watched(index);
         let mut connection = self.connections.remove(index);
         assert!(
             connection.receive == Receive::Idle && !connection.out.is_sending(),

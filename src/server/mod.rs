@@ -67,6 +67,7 @@ mod topology;
 mod transport;
 mod unix_socket;
 pub mod users_file;
+mod watchers;
 mod worker;
 
 use doorbell::Doorbell;

@@ -15,6 +15,7 @@ use super::clock::Clock;
 use super::doorbell::Doorbell;
 use super::quota::Quotas;
 use super::tls::Tls;
+use super::watchers::Watchers;
 use crate::config::{Config, ListenerKind, LogLevel};
 use crate::latency::SlowLog;
 use crate::stats::ClusterView;
@@ -47,6 +48,8 @@ pub struct Node {
     redis_connections: AtomicU32,
     /// What addresses and users with limits have in use.
     pub(super) quotas: Quotas,
+    /// The clients of `watch` and MONITOR.
+    pub(super) watchers: Watchers,
     knobs: Mutex<MemcachedKnobs>,
     log_limiter: Mutex<LogLimiter>,
     /// Who may log in; `None` if nobody has to.
@@ -113,6 +116,7 @@ impl Node {
             connections: AtomicU32::new(0),
             redis_connections: AtomicU32::new(0),
             quotas: Quotas::default(),
+            watchers: Watchers::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),

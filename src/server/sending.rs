@@ -128,6 +128,8 @@ impl Sending {
             let holding = connection.holding();
             core.memory.settle(index, &mut connection.charge, holding);
             if connection.is_finished() {
+                core.show_end(index);
+                let connection = core.connections.at(index);
                 if connection.has_last_word() {
                     assert!(connection.lists.enter(List::Dirty), "it left the list above");
                     core.agenda.postponed.push(index);

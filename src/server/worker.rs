@@ -169,6 +169,7 @@ impl Worker {
         self.net.reap(&mut events);
         self.core.follow_changes(&self.mesh);
         self.core.follow_users(&mut self.mesh);
+        self.core.follow_watchers();
         let mut worked = !events.is_empty();
         while let Some(message) = self.mesh.next_control_message() {
             worked = true;
@@ -217,7 +218,9 @@ impl Worker {
             self.net.wake(ring);
         }
         self.police();
+        self.core.tell_watchers();
         self.sending.send(&mut self.core, &mut self.net);
+        more |= self.core.tell_watchers_late();
         if let Some(cluster) = &mut self.cluster {
             cluster.links.set_forward_room(self.core.engine.forward_room());
             more |= cluster.flush(&mut self.net, &mut self.mesh);
@@ -452,6 +455,7 @@ impl Worker {
         if let Some(share) = share {
             self.core.meter_address(token.index, *share);
         }
+        self.core.show_connection(token.index, None);
         token.index
     }
 

@@ -73,6 +73,10 @@ counters! {
         /// Long values refused, and connections closed in the middle of a very long line, because
         /// connection memory was used up.
         uploads_refused,
+        /// Lines written for clients of watch and MONITOR.
+        log_watcher_sent,
+        /// Lines that such clients have missed because they read too slowly.
+        log_watcher_skipped,
         /// Authentication attempts.
         auth_cmds,
         /// Failed authentication attempts.
@@ -110,6 +114,8 @@ pub struct CoreStats {
     pub messages: MessageCounters,
     /// Connections that have subscribed to channels.
     pub subscribers: u64,
+    /// Connections that have said `watch` or MONITOR.
+    pub watchers: u64,
     /// Connections that are told of changes of keys.
     pub trackers: u64,
     /// Keys of whose changes they are told because they have read them.

@@ -229,6 +229,14 @@ def unblocked(running):
             assert is_error and str(error).startswith("UNBLOCKED")
 
 
+def monitored(client):
+    with client.monitor() as monitor:
+        client.set("watched", 'a "b"')
+        seen = next(it for it in monitor.listen() if "watched" in it["command"])
+    assert (seen["command"], seen["db"], seen["client_address"]) == ('SET watched a "b"', 0, "127.0.0.1"), seen
+    assert abs(seen["time"] - time.time()) < 60
+
+
 def main():
     binary = binary_from_arguments()
     for running, name in setups(binary):
@@ -240,6 +248,7 @@ def main():
             transactions(client, running.is_clustered)
             walks(client)
             statistics(client)
+            monitored(client)
             connections(client, running)
             beside_memcached(client, running)
             assert client.info()["redis_version"] and client.dbsize() > 0

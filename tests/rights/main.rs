@@ -9,6 +9,7 @@ mod http;
 mod quotas;
 #[path = "../support/mod.rs"]
 mod support;
+mod watching;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -182,6 +182,7 @@ fn check_admin(
         AdminCommand::Denied(denial) => return Err(denial),
         AdminCommand::Resp(_) | AdminCommand::Hello | AdminCommand::LogIn { .. } => return Ok(()),
         AdminCommand::FlushAll { databases, .. } => all_keys(databases, KeyUse::Write),
+        AdminCommand::Watch { .. } => all_keys(Databases::ALL, KeyUse::Read),
         AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } => {
             all_keys(Databases::FIRST, KeyUse::Read)
         }

@@ -391,7 +391,7 @@ impl Engine {
     /// Takes the collected answers, and the epoch up to which all data has arrived, if that has
     /// changed.
     pub fn take_answers(&mut self, mut give: impl FnMut(ClientRef, &Response<'_>)) -> Option<u64> {
-        let Finishing { hides_cas, prefixes } = &mut self.finishing;
+        let Finishing { hides_cas, prefixes, .. } = &mut self.finishing;
         let answers = &mut self.cluster_part.as_mut()?.answers;
         let mut rest = &answers.bytes[..];
         for (asker, bytes) in answers.list.drain(..) {

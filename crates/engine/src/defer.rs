@@ -84,6 +84,7 @@ impl Engine {
             return self.perform_limited(request, reply, pipeline, now, out);
         }
         let sequence = self.wait(request, order, reply, pipeline, outbox);
+        self.note_awaited(sequence, request);
         let consistency = reply.form.consistency(pipeline.consistency);
         match point {
             None => outbox.send(*owner, sequence, consistency, request),
@@ -206,6 +207,10 @@ impl Engine {
             let is_loose = limited || self.may_be_overtaken();
             let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
+            // One whose length is known has been on its way before.
+            if deferred.value_bytes.is_none() {
+                self.note_awaited(sequence, &request);
+            }
             let allowance = if limited { Allowance(allowed.bytes) } else { Allowance::FULL };
             let (request, consistency) = (
                 &request.with_allowance(allowance),

@@ -1,6 +1,6 @@
 //! The last thing that happens to every answer.
 
-use crate::PrefixCounters;
+use crate::{Monitor, PrefixCounters};
 use ringlane_types::request::{Operation, Request, Response};
 
 /// The final stage of every answer before it leaves the core that executed its request, for any
@@ -11,13 +11,15 @@ pub struct Finishing {
     pub prefixes: Option<PrefixCounters>,
     /// Whether clients get 0 for every CAS token.
     pub hides_cas: bool,
+    /// Makes lines for watchers, while there are any.
+    pub monitor: Option<Box<Monitor>>,
 }
 
 impl Finishing {
     /// Whether no option acts on answers.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
-        !self.hides_cas && self.prefixes.is_none()
+        !self.hides_cas && self.prefixes.is_none() && self.monitor.is_none()
     }
 
     /// Counts the request and hides parts of its answer that are disabled.
@@ -28,6 +30,9 @@ impl Finishing {
         }
         if let Some(prefixes) = &mut self.prefixes {
             count_prefix(prefixes, request, response);
+        }
+        if let Some(monitor) = &mut self.monitor {
+            monitor.performed(request, response);
         }
     }
 }

@@ -49,6 +49,7 @@ mod defer;
 mod finishing;
 mod function;
 mod login;
+mod monitor;
 mod output;
 mod perform;
 mod prefixes;
@@ -59,6 +60,7 @@ pub mod store;
 mod streaming;
 mod timing;
 mod tracking;
+mod traffic;
 mod transaction;
 
 pub use asked_keys::AskedKeys;
@@ -68,6 +70,7 @@ pub use cluster::CensusAsker;
 pub use config::EngineConfig;
 pub use defer::Awaited;
 pub use finishing::Finishing;
+pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 pub use output::BoundedOutput;
 pub use perform::Outcome;
 use perform::{CLUSTERED, STANDALONE};
@@ -78,6 +81,7 @@ pub use serve::CoreRequest;
 use streaming::StreamingBody;
 pub use timing::TimedCalls;
 pub use tracking::Invalidated;
+pub use traffic::Traffic;
 pub use transaction::Transaction;
 use transaction::Transactions;
 use transaction::execution::Execution;
@@ -222,19 +226,6 @@ impl Default for Session {
     }
 }
 
-/// Requests of this core.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traffic {
-    /// Of its own connections.
-    pub taken: u64,
-    /// Those of them that were forwarded to other cores.
-    pub forwarded: u64,
-    /// Answered for other cores.
-    pub served: u64,
-    /// Of clients that have logged in, with refused ones and commands without a key.
-    pub of_users: u64,
-}
-
 /// One core's shard, and the routing of its connections' requests to it and the other cores.
 pub struct Engine {
     /// The items of this core.
@@ -337,6 +328,7 @@ impl Engine {
             let mut batch = Batch::new();
             let mut beyond = self.parse(session, input, &mut at, room, context, &mut batch);
             if self.has_adjustments {
+                self.show_batch(&batch, &input[begun..]);
                 self.adjust(session, &mut batch, &mut beyond, context.now);
                 self.authorize(session, (&mut batch, &mut beyond), context.now, out, outbox);
             }
@@ -363,6 +355,7 @@ impl Engine {
                 Some(Step::Incomplete) => return Progress { consumed: at, stop: Stop::NeedInput },
                 Some(Step::Close) => return Progress { consumed: at, stop: Stop::Close },
                 Some(Step::Answer { consumed, answer, skip }) => {
+                    self.show_answered(&session.decoder, &input[at..], answer);
                     at += consumed;
                     if let Answer::Bytes(bytes) = answer {
                         session.spend(quantum::of_answer(consumed, bytes.len()));
@@ -385,6 +378,7 @@ impl Engine {
                         let stop = if waits { Stop::HeldBack } else { Stop::QuantumUsed };
                         return session.stop_before(at, stop);
                     }
+                    self.show_step(&session.decoder, &input[at..], &reply.form, b"");
                     at += consumed;
                     self.commands.call(&reply.form);
                     timing::tell_call(CommandId::of(&reply.form), b"", &session.pipeline, outbox);
@@ -393,6 +387,7 @@ impl Engine {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
+                    self.show_step(&session.decoder, &input[at..], &reply.form, b"");
                     at += consumed;
                     session.spend(quantum::of_input(consumed));
                     self.commands.call(&reply.form);
@@ -403,6 +398,7 @@ impl Engine {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
+                    self.show_step(&session.decoder, &input[at..], &reply.form, b"");
                     at += consumed;
                     self.commands.call(&reply.form);
                     timing::tell_lone_call(Some(&command), &reply, &session.pipeline, outbox);
@@ -421,6 +417,7 @@ impl Engine {
                     if session.pipeline.conflicts(Order::of(&request)) {
                         return session.stop_before(at, Stop::HeldBack);
                     }
+                    self.show_step(&session.decoder, &input[at..], &reply.form, request.key);
                     at += consumed;
                     self.commands.call(&reply.form);
                     self.begin_value(session, &request, &reply, (value_bytes, trailer_bytes));

@@ -367,12 +367,13 @@ impl Engine {
         self.traffic.taken += 1;
         if owner != self.config.core {
             self.traffic.forwarded += 1;
+            self.note_awaited(sequence, &request);
             return outbox.send(owner, sequence, consistency, &request);
         }
         let asker = outbox.asker(sequence);
         let placed = (self.point(request.key), &request);
         let mut failure = Failure::default();
-        self.perform(
+        let outcome = self.perform(
             || asker,
             consistency,
             placed,
@@ -383,6 +384,9 @@ impl Engine {
                 failure = session.pipeline.complete(sequence, completion, now, out);
             },
         );
+        if outcome == crate::Outcome::Pending {
+            self.note_awaited(sequence, &request);
+        }
         self.commands.end(failure);
     }
 

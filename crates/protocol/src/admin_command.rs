@@ -61,7 +61,7 @@ pub enum AdminCommand<'b> {
     },
     /// Turn the connection into a log stream.
     Watch {
-        /// The stream names as sent, possibly unknown.
+        /// Streams and filters as sent, for [`WatchFilter::of_watch`](crate::watch::WatchFilter::of_watch).
         names: &'b [u8],
     },
     /// Move a page from one slab class to another; -1 takes it from any.
@@ -350,4 +350,6 @@ pub enum AdminAnswer {
     },
     /// watch where it is disabled.
     WatchNotAllowed,
+    /// The node has as many watchers as it can have.
+    TooManyWatchers,
 }

@@ -39,6 +39,7 @@ mod numbers;
 pub mod pipeline;
 pub mod resp;
 pub mod text;
+pub mod watch;
 
 #[cfg(test)]
 mod access_tests;

@@ -122,7 +122,7 @@ commands! {
     /// Moves a page from one slab class to another, or sets when that happens by itself.
     Slabs b"slabs" "reassign|automove ARGUMENT...", None, Keys::NONE, ADMIN;
     /// Turns the connection into a stream of log lines.
-    Watch b"watch" "[NAME...]", None, Keys::NONE, ADMIN;
+    Watch b"watch" "[STREAM...] [match=PATTERN] [user=NAME]", None, Keys::NONE, ADMIN;
     /// Loads the TLS certificates again.
     RefreshCerts b"refresh_certs" "", None, Keys::NONE, ADMIN;
 }

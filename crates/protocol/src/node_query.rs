@@ -48,6 +48,8 @@ pub enum RespQuery<'b> {
     Info(Arguments<'b>),
     /// LATENCY HISTOGRAM: of the named commands, or of all.
     Histograms(Arguments<'b>),
+    /// MONITOR, with the arguments of [`WatchFilter::of_monitor`](crate::watch::WatchFilter::of_monitor).
+    Monitor(Arguments<'b>),
     /// SLOWLOG: the calls that took long.
     SlowLog(SlowLogQuery),
     /// DBSIZE: the number of items in a database.
@@ -80,6 +82,7 @@ impl RespQuery<'_> {
                 Self::SwapDatabases(_)
                     | Self::Pop(_)
                     | Self::Maintenance
+                    | Self::Monitor(_)
                     | Self::SetConfig(_)
                     | Self::Pause(_)
                     | Self::Redirect(_)

@@ -25,6 +25,7 @@ mod concat_chained;
 mod config;
 mod deadline;
 mod delete;
+mod evicted;
 mod eviction;
 mod flush;
 mod function;
@@ -49,6 +50,7 @@ mod value;
 pub use changes::{Cause, ShardChange};
 pub use collection::LongCall;
 pub use config::{Eviction, ShardConfig};
+pub use evicted::EvictedItem;
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};
 pub use staged_allocation::Staging;
@@ -151,6 +153,8 @@ pub struct Shard {
     deferred_free: Option<ItemRef>,
     /// What has changed, while somebody follows it.
     feed: Option<Box<changes::Feed>>,
+    /// Items that were evicted, while somebody watches.
+    evicted: Option<Box<evicted::Evicted>>,
     /// What functions write.
     scratch: Scratch,
     /// TTL of items that functions create.
@@ -214,6 +218,7 @@ impl Shard {
             staged_bytes: 0,
             deferred_free: None,
             feed: None,
+            evicted: None,
             scratch: Scratch::default(),
             default_ttl: None,
             drain: None,

@@ -53,6 +53,9 @@ impl Shard {
         match reason {
             RemovalReason::Removed | RemovalReason::Flushed => {}
             RemovalReason::Evicted => {
+                if self.evicted.is_some() {
+                    self.note_evicted(head);
+                }
                 self.counters.evictions += 1;
                 self.counters.evicted_unfetched += unfetched;
             }

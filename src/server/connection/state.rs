@@ -170,6 +170,8 @@ pub(crate) enum List {
     Metered = 2048,
     /// Waits because its user is above its rate.
     Throttled = 4096,
+    /// Is sent what other clients do.
+    Watching = 32768,
 }
 
 /// The lists on which a connection is.

@@ -5,6 +5,7 @@ use crate::server::agenda::Agenda;
 use crate::server::connection_table::ConnectionTable;
 use crate::server::core_message::{CensusMessage, CoreMessage, ReplyTo};
 use crate::server::mesh::Mesh;
+use ringlane_engine::Monitor;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::Completion;
 use ringlane_types::request::Response;
@@ -14,6 +15,7 @@ impl CoreState {
     /// Handles an answer of another core.
     pub(in crate::server) fn complete(&mut self, to: ReplyTo, response: &Response<'_>) {
         let Self { connections, spare_outputs, agenda, waiting, now, .. } = self;
+        show(self.engine.monitor(), connections, to, response);
         let failure = complete(connections, spare_outputs, (agenda, waiting), to, response, *now);
         self.engine.commands.end(failure);
     }
@@ -24,9 +26,11 @@ impl CoreState {
         let Self { engine, connections, spare_outputs, agenda, waiting, now, .. } = self;
         let own = engine.config().core;
         let mut failures = Vec::new();
+        let mut monitor = engine.finishing.monitor.take();
         let settled = engine.take_answers(|asker, response| {
             let to = ReplyTo::of(&asker);
             if asker.core == own {
+                show(monitor.as_deref_mut(), connections, to, response);
                 let lists = (&mut *agenda, &mut *waiting);
                 let failure = complete(connections, spare_outputs, lists, to, response, *now);
                 failures.extend((failure != Failure::default()).then_some(failure));
@@ -34,6 +38,7 @@ impl CoreState {
                 mesh.answer(asker.core, to, response);
             }
         });
+        engine.finishing.monitor = monitor;
         failures.into_iter().for_each(|failure| engine.commands.end(failure));
         for (asker, census) in engine.take_censuses() {
             mesh.send(
@@ -42,6 +47,21 @@ impl CoreState {
             );
         }
         settled
+    }
+}
+
+/// Tells watchers, if there are any, of an answer for one of `connections`.
+#[inline]
+fn show(
+    monitor: Option<&mut Monitor>,
+    connections: &mut ConnectionTable,
+    to: ReplyTo,
+    response: &Response<'_>,
+) {
+    if let Some(monitor) = monitor
+        && connections.named(to.token).is_some()
+    {
+        monitor.answered(to.token.index, to.sequence, response);
     }
 }
 

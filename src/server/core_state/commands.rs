@@ -164,7 +164,7 @@ impl CoreState {
                 };
                 plan
             }
-            command => self.plan(command),
+            command => self.plan(command, index),
         };
         let plan = match (plan, command) {
             (CommandPlan::ListItems(..), AdminCommand::Dump { keys_only, .. }) if pipelined => {

@@ -31,6 +31,7 @@ impl CoreState {
             latency: self.stopwatch.report(self.now),
             messages: self.engine.pubsub.counters.clone(),
             subscribers: self.engine.pubsub.subscribers() as u64,
+            watchers: self.watching.own.len() as u64,
             trackers: self.engine.pubsub.trackers() as u64,
             tracked_keys: self.engine.pubsub.tracked_keys() as u64,
             gauges: shard.gauges(),

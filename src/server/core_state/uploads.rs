@@ -123,6 +123,7 @@ impl CoreState {
 
     /// Refuses an upload for lack of memory.
     fn refuse_upload(&mut self, index: u32, outbound: &mut Outbound<'_>) {
+        self.attribute_to(Some(index));
         let Self { engine, connections, counters, memory, now, .. } = self;
         let connection = connections.at(index);
         counters.uploads_refused += 1;
@@ -134,6 +135,7 @@ impl CoreState {
         engine.refuse_value(session, *now, out, &mut outbox);
         let holding = connection.holding();
         memory.settle(index, &mut connection.charge, holding);
+        self.attribute_to(None);
         self.mark_dirty(index);
     }
 }

@@ -328,6 +328,7 @@ impl CoreState {
 
     /// Issues a connection's deferred requests that need not wait any longer.
     fn resume(&mut self, index: u32, outbound: &mut Outbound<'_>) -> Awaited {
+        self.attribute_to(Some(index));
         let connection = self.connections.at(index);
         connection.out.ensure_buffer(&mut self.spare_outputs);
         let (token, core, memory) = (connection.token, self.engine.config().core, &self.memory);
@@ -336,6 +337,7 @@ impl CoreState {
         let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
         let before = self.engine.shard.work();
         let awaited = self.engine.resume(session, self.now, out, &mut outbox);
+        self.attribute_to(None);
         let work = self.engine.shard.work().wrapping_sub(before);
         self.turn_left = self.turn_left.saturating_sub_unsigned(WORK_WEIGHT * work);
         awaited

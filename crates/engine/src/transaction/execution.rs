@@ -381,7 +381,10 @@ impl Engine {
         }
         let is_free = self.cluster_part.is_none() && self.transactions.are_none();
         if core == here && transaction.is_short() && is_free {
+            // Watchers are told with its answers, as of one that travels.
+            let client = self.monitor().and_then(|monitor| monitor.current.take());
             let home = self.advance(&mut transaction, now, &mut { u32::MAX });
+            self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
             return execution.come_home(transaction);
         }

@@ -32,6 +32,9 @@ impl Engine {
         let (sequence, deferred) =
             session.pipeline.undefer(0, Allowed { bytes, reserved, alone: true }, true);
         let mut request = codec::decode_request(&deferred.request).expect(OWN);
+        if self.owner(&request) == self.config.core {
+            self.note_awaited(sequence, &request);
+        }
         let database = self.databases().shown(request.hash.database());
         request.hash =
             KeyHash::of_key(Key { database, bytes: request.key }, &self.config.hash_secret);

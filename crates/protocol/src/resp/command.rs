@@ -373,6 +373,8 @@ commands! {
     Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE;
     /// Describes the cluster to clients that choose nodes themselves.
     Cluster b"CLUSTER" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Shows the commands of all clients as they arrive.
+    Monitor b"MONITOR" -1 "[MATCH PATTERN] [USER NAME]", None, Keys::NONE, Each, ADMIN;
     /// Reports slow commands.
     SlowLog b"SLOWLOG" -2 "", None, Keys::NONE, Each, ABOVE;
     /// Reports how long commands took.

@@ -42,6 +42,7 @@ mod login;
 mod maintenance;
 mod node;
 mod several_keys;
+mod spoken;
 mod strings;
 mod tracking;
 mod transaction;
@@ -58,6 +59,7 @@ use invocation::{
 };
 use login::{UNAUTHENTICATED, check_stranger};
 use several_keys::KeysLeft;
+pub use spoken::{Spoken, SpokenWord};
 pub use transaction::{Collected, Watched};
 
 /// The decoder of one connection.
@@ -119,6 +121,8 @@ pub struct About {
     /// What it is told when its node leaves, if it is told of maintenance.
     moving_endpoint: Option<MovingEndpoint>,
     written: super::WrittenKeys,
+    /// It has said MONITOR.
+    is_monitor: bool,
     /// What it calls the connection; empty for nothing.
     pub name: Vec<u8>,
     /// The name of its library.

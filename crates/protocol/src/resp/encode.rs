@@ -250,6 +250,8 @@ pub fn encode_admin(answer: AdminAnswer, out: &mut impl Output) {
              little memory, or so much",
             out,
         ),
+        AdminAnswer::WatchNotAllowed => error("NOPERM watching is switched off", out),
+        AdminAnswer::TooManyWatchers => error("ERR this node has too many watchers", out),
         _ => error("ERR not possible", out),
     }
 }

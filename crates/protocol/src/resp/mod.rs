@@ -32,7 +32,9 @@ pub use channels::{
 };
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
-pub use decode::{About, Collected, MovingEndpoint, RespDecoder, Watched, ends_pause};
+pub use decode::{
+    About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, Watched, ends_pause,
+};
 pub(super) use encode::encode_gathered;
 pub use encode::{encode, encode_admin, encode_data, encode_list_of, encode_no_list};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};

@@ -299,6 +299,7 @@ const fn node_line(answer: AdminAnswer) -> &'static [u8] {
         AdminAnswer::DumpPipelined { keys_only: true } => {
             b"ERROR cannot pipeline other commands before mgdump\r\n"
         }
+        AdminAnswer::TooManyWatchers => b"WATCHER_TOO_MANY log watcher limit reached\r\n",
         AdminAnswer::WatchNotAllowed => b"CLIENT_ERROR watch commands not allowed\r\n",
     }
 }

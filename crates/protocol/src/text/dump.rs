@@ -88,7 +88,7 @@ pub fn append_word(key: &[u8], line: &mut Vec<u8>) {
 }
 
 /// Appends `key` with everything but letters, digits and `-._~` as `%XX`.
-fn url_encode(key: &[u8], line: &mut Vec<u8>) {
+pub fn url_encode(key: &[u8], line: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     for &byte in key {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {

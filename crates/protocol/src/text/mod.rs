@@ -28,7 +28,7 @@ mod retrieval;
 mod storage;
 
 pub use admin::encode_admin;
-pub use dump::{Dump, append_word};
+pub use dump::{Dump, append_word, url_encode};
 pub use encode::encode;
 pub use error::TextError;
 use line::{Line, Tokens};

@@ -20,6 +20,7 @@ use ringlane_protocol::resp::{
     ChannelQuery, ClientFilter, ConfigChange, PopQuery, RespCommand, RespQuery,
 };
 use ringlane_protocol::text::Dump;
+use ringlane_protocol::watch::WatchFilter;
 use ringlane_protocol::{Reply, ReplyForm};
 use ringlane_shard::ScanCursor;
 use ringlane_types::call::Function;
@@ -65,7 +66,7 @@ pub(super) enum CommandPlan {
 }
 
 impl CoreState {
-    pub(super) fn plan(&mut self, command: AdminCommand<'_>) -> CommandPlan {
+    pub(super) fn plan(&mut self, command: AdminCommand<'_>, index: u32) -> CommandPlan {
         let permissions = self.node.config.permissions;
         match command {
             AdminCommand::Hello => CommandPlan::Topology,
@@ -117,8 +118,9 @@ impl CoreState {
             }
             #[cfg(test)]
             AdminCommand::Watch { names: b"later" } => CommandPlan::Later,
-            // There are no log lines per request, since their cost would be paid on every request.
-            AdminCommand::Watch { .. } => CommandPlan::Answer(AdminAnswer::WatchNotAllowed),
+            AdminCommand::Watch { names } => {
+                CommandPlan::Answer(self.begin_watch(index, WatchFilter::of_watch(names)))
+            }
             AdminCommand::ReassignPage { from, to } => {
                 CommandPlan::AskOne(Gather::Reassign, CoreQuery::ReassignPage(from, to))
             }
@@ -214,6 +216,9 @@ impl CoreState {
             RespQuery::SwapDatabases(databases) => self.plan_swap(databases),
             RespQuery::SlowLog(query) => {
                 CommandPlan::Data(resp_queries::answer_slow_log(&self.node, query))
+            }
+            RespQuery::Monitor(options) => {
+                CommandPlan::Answer(self.begin_watch(index, WatchFilter::of_monitor(options)))
             }
             RespQuery::Acl(query) => self.plan_acl(query, index),
             RespQuery::AwaitReplicas { replicas, millis } => self

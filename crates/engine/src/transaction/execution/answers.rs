@@ -118,6 +118,9 @@ impl Engine {
                 Step::Request { consumed, request, reply, .. } => {
                     *position += consumed;
                     let response = transaction.next_answer(self.owner(&request));
+                    if let Some(monitor) = self.monitor() {
+                        monitor.transacted(&request, &response);
+                    }
                     self.commands.call(&reply.form);
                     self.commands.end(Failure::of(&reply.form, &response));
                     write_answer(&reply, &response, &mut session.pipeline, context.now, out);

@@ -82,6 +82,9 @@ fn check(
         }
         // A broadcast names the keys that change, of every database.
         ClientTracking if !arguments.any(|word| word.eq_ignore_ascii_case(b"BCAST")) => Ok(()),
+        RespCommand::Monitor => {
+            rights.check_databases(Databases::ALL).and(rights.check_all_keys(KeyUse::Read))
+        }
         ClientTracking | SwapDb => {
             rights.check_databases(Databases::ALL).and(rights.check_all_keys(wanted))
         }

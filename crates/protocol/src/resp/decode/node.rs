@@ -5,6 +5,7 @@ use super::{Decoded, config, is_key};
 use crate::AdminCommand;
 use crate::resp::options::{Refusal, SYNTAX, integer};
 use crate::resp::{PopQuery, RespCommand, RespQuery, Scan, SlowLogQuery};
+use crate::watch::WatchFilter;
 use ringlane_types::ValueType;
 use ringlane_types::call::{self, Arguments, Function};
 use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern};
@@ -26,6 +27,10 @@ impl<'b> Invocation<'b, '_> {
             }
             Info => self.ask(RespQuery::Info(self.few_arguments()?)),
             LatencyHistogram => self.ask(RespQuery::Histograms(self.few_arguments()?)),
+            Monitor => {
+                WatchFilter::of_monitor(self.arguments).ok_or(SYNTAX)?;
+                self.ask(RespQuery::Monitor(self.arguments))
+            }
             RandomKey => self.ask(RespQuery::RandomKey(self.database)),
             Wait => {
                 let (replicas, millis) = (integer(self.argument()?)?, integer(self.argument()?)?);

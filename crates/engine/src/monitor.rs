@@ -1,0 +1,213 @@
+//! Lines about what this core's clients do, for those who watch on any core.
+//!
+//! Everything about a request is told at the core of its connection: only there are its protocol, its user and
+//! the answers of other nodes known. A core has a [`Monitor`] only while somebody watches, and in it a [`Tap`]
+//! for each watcher. Filters come first, and a tap without room only counts, so a watcher that does not read
+//! costs less than one that does. Refused: having requests wait for a watcher.
+
+use std::mem;
+use std::sync::Arc;
+
+use crate::Engine;
+use ringlane_protocol::watch::{Stream, WatchFilter};
+use ringlane_types::DatabaseMap;
+use ringlane_types::users::DEFAULT_USER;
+
+mod commands;
+mod events;
+mod line;
+
+use events::AwaitedAnswers;
+use line::Line;
+
+/// Watchers of one node; a further one is refused.
+pub const WATCHERS_MAX: usize = Chosen::BITS as usize;
+/// Bytes of lines that one turn makes for one watcher; further ones are skipped.
+const TURN_BYTES_MAX: usize = 512 << 10;
+
+/// A bit for each tap that gets a line.
+type Chosen = u16;
+
+/// What one core has for one watcher.
+#[derive(Debug)]
+pub struct Tap {
+    filter: Arc<WatchFilter>,
+    lines: Vec<u8>,
+    has_room: bool,
+    /// Lines that it has missed, and not been told of.
+    untold: u64,
+    /// Lines that it has missed since [`Tap::take`].
+    skipped: u64,
+}
+
+impl Tap {
+    fn skip(&mut self, lines: u64) {
+        self.untold += lines;
+        self.skipped += lines;
+    }
+
+    /// Whether it wants events of this kind from a connection of this user, or from none.
+    fn wants(&self, stream: Stream, client: Option<&WatchedClient>) -> bool {
+        let is_meant = |wanted| client.is_none_or(|it| it.user_name() == wanted);
+        self.filter.has(stream) && self.filter.user.as_deref().is_none_or(is_meant)
+    }
+
+    /// Takes the lines of this turn, and the number of those that were skipped.
+    pub fn take(&mut self) -> (Vec<u8>, u64) {
+        (mem::take(&mut self.lines), mem::take(&mut self.skipped))
+    }
+}
+
+/// A connection, as watchers get to know it.
+#[derive(Debug, Default)]
+pub struct WatchedClient {
+    descriptor: i32,
+    /// `HOST:PORT`, or `unix:PATH`.
+    address: String,
+    user: Option<Box<[u8]>>,
+    /// Its end has been told.
+    is_closed: bool,
+}
+
+impl WatchedClient {
+    /// One with this descriptor, from `HOST:PORT` or `unix:PATH`.
+    pub fn new(descriptor: i32, address: String) -> Self {
+        Self { descriptor, address, ..Self::default() }
+    }
+
+    fn user_name(&self) -> &[u8] {
+        self.user.as_deref().unwrap_or(DEFAULT_USER)
+    }
+}
+
+/// What a core does for watchers.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    taps: Vec<Tap>,
+    /// By their slots; those that have done something since the first watcher came.
+    clients: Vec<Option<Box<WatchedClient>>>,
+    /// The slot of the connection whose requests are being performed, if any.
+    pub(crate) current: Option<u32>,
+    awaited: AwaitedAnswers,
+    databases: DatabaseMap,
+    /// When the turn began, in Unix microseconds.
+    micros: u64,
+    line: Line,
+}
+
+impl Monitor {
+    /// Begins a turn at this Unix time. `has_room` says for each watcher whether it takes further lines.
+    pub fn begin_turn(&mut self, micros: u64, has_room: impl Iterator<Item = bool>) {
+        self.micros = micros;
+        for (tap, has_room) in self.taps.iter_mut().zip(has_room) {
+            tap.has_room = has_room;
+            if has_room && tap.untold > 0 {
+                let (line, count) = (&mut self.line, mem::take(&mut tap.untold));
+                match tap.filter.has(Stream::Commands) {
+                    true => line.skipped_commands(micros, count),
+                    false => line.skipped_events(count),
+                }
+                tap.lines.extend_from_slice(line.bytes());
+            }
+        }
+    }
+
+    /// The taps, in the order of their watchers.
+    pub fn taps(&mut self) -> &mut [Tap] {
+        &mut self.taps
+    }
+
+    /// Notes that the connection in `slot` is logged in as `user`. `describe` is asked the first time.
+    pub fn meet(
+        &mut self,
+        slot: u32,
+        user: Option<&[u8]>,
+        describe: impl FnOnce() -> WatchedClient,
+    ) {
+        if self.clients.len() <= slot as usize {
+            self.clients.resize_with(slot as usize + 1, || None);
+        }
+        let client = self.clients[slot as usize].get_or_insert_with(|| Box::new(describe()));
+        if client.user.as_deref() != user {
+            client.user = user.map(Box::from);
+        }
+    }
+
+    /// Forgets the connection in `slot`, which has gone.
+    pub fn forget(&mut self, slot: u32) {
+        if self.clients.get_mut(slot as usize).and_then(Option::take).is_some() {
+            self.awaited.forget(slot);
+        }
+    }
+
+    /// The taps that get a line about the connection in `slot`, or about none, if their filters let it `pass`.
+    /// Those without room count it.
+    fn choose(
+        &mut self,
+        stream: Stream,
+        slot: Option<u32>,
+        pass: impl Fn(&WatchFilter) -> bool,
+    ) -> Chosen {
+        let client = slot.map(|slot| client(&self.clients, slot));
+        let mut chosen = 0;
+        for (number, tap) in self.taps.iter_mut().enumerate() {
+            if tap.wants(stream, client) && pass(&tap.filter) {
+                chosen |= Chosen::from(tap.has_room) << number;
+                tap.skip(u64::from(!tap.has_room));
+            }
+        }
+        chosen
+    }
+
+    /// Hands the line that was just written to these taps.
+    fn tell(&mut self, chosen: Chosen) {
+        for (_, tap) in self.taps.iter_mut().enumerate().filter(|(at, _)| chosen >> at & 1 == 1) {
+            tap.lines.extend_from_slice(self.line.bytes());
+            tap.has_room = tap.lines.len() < TURN_BYTES_MAX;
+        }
+    }
+}
+
+fn client(clients: &[Option<Box<WatchedClient>>], slot: u32) -> &WatchedClient {
+    clients[slot as usize].as_deref().expect("it was met before anything is told of it")
+}
+
+/// Whether a filter lets something about this key pass.
+fn has_key(key: &[u8]) -> impl Fn(&WatchFilter) -> bool {
+    move |filter| filter.pattern.as_ref().is_none_or(|pattern| pattern.matches(key))
+}
+
+impl Engine {
+    /// Makes lines for the watchers with these filters from now on. Call it between two turns.
+    ///
+    /// # Panics
+    /// If they are more than [`WATCHERS_MAX`].
+    pub fn set_watchers(&mut self, filters: &[Arc<WatchFilter>]) {
+        assert!(filters.len() <= WATCHERS_MAX, "{} watchers", filters.len());
+        let mut monitor = self.finishing.monitor.take().unwrap_or_default();
+        let before = mem::take(&mut monitor.taps);
+        monitor.taps.extend(filters.iter().map(|filter| {
+            let same = before.iter().find(|tap| Arc::ptr_eq(&tap.filter, filter));
+            let untold = same.map_or(0, |tap| tap.untold);
+            Tap { filter: filter.clone(), lines: Vec::new(), has_room: false, untold, skipped: 0 }
+        }));
+        self.finishing.monitor = (!filters.is_empty()).then_some(monitor);
+        self.shard.follow_evictions(filters.iter().any(|filter| filter.has(Stream::Evictions)));
+        self.note_adjustments();
+    }
+
+    /// What this core does for watchers, if there are any.
+    #[inline]
+    pub fn monitor(&mut self) -> Option<&mut Monitor> {
+        self.finishing.monitor.as_deref_mut()
+    }
+
+    /// What is performed from now on is for the connection in `slot`, which the monitor has
+    /// [met](Monitor::meet), or for none of this core.
+    pub fn attribute_to(&mut self, slot: Option<u32>) {
+        let databases = *self.databases();
+        if let Some(monitor) = self.monitor() {
+            (monitor.current, monitor.databases) = (slot, databases);
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! What `watch` shows: requests with their outcomes, evictions, and connections.
+//!
+//! An answer of another core or node does not say what was asked, so that is kept here meanwhile.
+
+use std::collections::BTreeMap;
+
+use super::line::Line;
+use super::{Monitor, client, has_key};
+use crate::Engine;
+use ringlane_protocol::watch::Stream;
+use ringlane_types::call::Function;
+use ringlane_types::command::Access;
+use ringlane_types::data::Data;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::request::{Body, Operation, Request, Response, StoreMode};
+use ringlane_types::time::{Deadline, Instant};
+
+/// Bytes of requests that are kept until they are answered; further ones are skipped.
+const AWAITED_BYTES_MAX: usize = 2 << 20;
+/// What one takes besides its key.
+const AWAITED_BYTES: usize = 96;
+
+/// What is shown of a request, besides its key.
+#[derive(Clone, Copy, Debug)]
+struct Asking {
+    stream: Stream,
+    name: Name,
+    database: Database,
+    deadline: Deadline,
+    value_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Name {
+    /// A plain read, for which memcached shows none.
+    Get,
+    Known(&'static str),
+    Function(Function),
+}
+
+/// Requests that other cores and nodes have, by slot and sequence number.
+#[derive(Debug, Default)]
+pub(super) struct AwaitedAnswers {
+    requests: BTreeMap<(u32, u32), (Box<[u8]>, Asking)>,
+    bytes: usize,
+}
+
+impl AwaitedAnswers {
+    fn take(&mut self, number: (u32, u32)) -> Option<(Box<[u8]>, Asking)> {
+        let (key, asking) = self.requests.remove(&number)?;
+        self.bytes -= AWAITED_BYTES + key.len();
+        Some((key, asking))
+    }
+
+    pub(super) fn forget(&mut self, slot: u32) {
+        while let Some((&number, _)) = self.requests.range((slot, 0)..=(slot, u32::MAX)).next() {
+            self.take(number);
+        }
+    }
+}
+
+impl Asking {
+    fn of(operation: &Operation<'_>, database: Database) -> Self {
+        let (mut deadline, mut value_bytes) = (Deadline::NEVER, 0);
+        let (stream, name) = match operation {
+            Operation::Get(_) => (Stream::Fetchers, Name::Get),
+            Operation::Store(store) => {
+                deadline = store.deadline;
+                value_bytes = match store.value {
+                    Body::Bytes(bytes) => bytes.len() as u64,
+                    Body::Staged(staged) => staged.value_bytes.into(),
+                    Body::Refused(bytes) => bytes,
+                };
+                let name = match store.mode {
+                    StoreMode::Set if store.compare.is_some() => "cas",
+                    StoreMode::Set => "set",
+                    StoreMode::Add => "add",
+                    StoreMode::Replace => "replace",
+                    StoreMode::Append => "append",
+                    StoreMode::Prepend => "prepend",
+                };
+                (Stream::Mutations, Name::Known(name))
+            }
+            Operation::Delete(_) => (Stream::Deletions, Name::Known("delete")),
+            Operation::Arithmetic(sum) => {
+                (Stream::Mutations, Name::Known(if sum.decrement { "decr" } else { "incr" }))
+            }
+            Operation::Call(call) => {
+                let stream = match call.function.access() {
+                    _ if call.function == Function::GetDel => Stream::Deletions,
+                    Access::Read => Stream::Fetchers,
+                    _ => Stream::Mutations,
+                };
+                (stream, Name::Function(call.function))
+            }
+        };
+        Self { stream, name, database, deadline, value_bytes }
+    }
+}
+
+impl Name {
+    fn write(self, line: &mut Line) {
+        match self {
+            Name::Get => {}
+            Name::Known(name) => _ = line.text("cmd", name),
+            Name::Function(function) => {
+                _ = line.text("cmd", &format!("{function:?}").to_lowercase())
+            }
+        }
+    }
+}
+
+/// memcached's word for an outcome, where it has one.
+fn status(response: &Response<'_>) -> &'static str {
+    match response {
+        Response::Hit(_) => "found",
+        Response::Miss | Response::NotFound => "not_found",
+        Response::Stored { .. } | Response::Number(_) => "stored",
+        Response::NotStored | Response::NotCreated => "not_stored",
+        Response::Exists => "exists",
+        Response::TooLarge => "too_large",
+        Response::OutOfMemory => "no_memory",
+        Response::Data(Data([b'-', ..])) | Response::NonNumeric | Response::WrongType => "error",
+        Response::Data(_) | Response::Deleted => "done",
+        _ => "failed",
+    }
+}
+
+impl Monitor {
+    /// A request has been performed on this core.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn performed(&mut self, request: &Request<'_>, response: &Response<'_>) {
+        if let Some(slot) = self.current {
+            let asking = Asking::of(&request.operation, self.databases.shown(request.database()));
+            self.show_outcome(slot, request.key, &asking, response);
+        }
+    }
+
+    /// The same for one of a transaction, which names its database as its client does.
+    #[cold]
+    pub(crate) fn transacted(&mut self, request: &Request<'_>, response: &Response<'_>) {
+        if let Some(slot) = self.current {
+            let asking = Asking::of(&request.operation, request.database());
+            self.show_outcome(slot, request.key, &asking, response);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn await_answer(&mut self, sequence: u32, request: &Request<'_>) {
+        let Some(slot) = self.current else { return };
+        let asking = Asking::of(&request.operation, self.databases.shown(request.database()));
+        let (client, passes) = (Some(client(&self.clients, slot)), has_key(request.key));
+        let wants = |tap: &super::Tap| tap.wants(asking.stream, client) && passes(&tap.filter);
+        // Only its answer says whether a deletion has a line at all.
+        let is_deletion = asking.stream == Stream::Deletions;
+        if self.awaited.bytes < AWAITED_BYTES_MAX
+            && self.taps.iter().any(|tap| (tap.has_room || is_deletion) && wants(tap))
+        {
+            self.awaited.take((slot, sequence));
+            self.awaited.bytes += AWAITED_BYTES + request.key.len();
+            self.awaited.requests.insert((slot, sequence), (request.key.into(), asking));
+        } else {
+            self.taps.iter_mut().filter(|tap| wants(tap)).for_each(|tap| tap.skip(1));
+        }
+    }
+
+    /// Another core or node has answered request `sequence` of the connection in `slot`.
+    #[cold]
+    #[inline(never)]
+    pub fn answered(&mut self, slot: u32, sequence: u32, response: &Response<'_>) {
+        if response.is_performed()
+            && let Some((key, asking)) = self.awaited.take((slot, sequence))
+        {
+            self.show_outcome(slot, &key, &asking, response);
+        }
+    }
+
+    fn show_outcome(&mut self, slot: u32, key: &[u8], asking: &Asking, response: &Response<'_>) {
+        let has_found = matches!(response, Response::Deleted | Response::Hit(_));
+        if !response.is_performed() || asking.stream == Stream::Deletions && !has_found {
+            return;
+        }
+        let chosen = self.choose(asking.stream, Some(slot), has_key(key));
+        if chosen == 0 {
+            return;
+        }
+        let (class, bytes) = match response {
+            Response::Hit(hit) => (hit.class, hit.value_bytes.into()),
+            Response::Stored { value_bytes, .. } => (0, u64::from(*value_bytes)),
+            _ => (0, asking.value_bytes),
+        };
+        let (line, client) = (&mut self.line, client(&self.clients, slot));
+        match asking.stream {
+            Stream::Fetchers => {
+                line.event(self.micros, "item_get").encoded("key", key);
+                line.text("status", status(response)).number("clsid", class);
+                asking.name.write(line.number("cfd", client.descriptor).number("size", bytes));
+            }
+            Stream::Deletions => {
+                asking.name.write(line.event(self.micros, "deleted").encoded("key", key));
+                line.number("clsid", class).number("size", bytes).number("cfd", client.descriptor);
+            }
+            _ => {
+                line.event(self.micros, "item_store").encoded("key", key);
+                asking.name.write(line.text("status", status(response)));
+                let now = Instant::from_millis(self.micros / 1000);
+                line.number("ttl", asking.deadline.seconds_left(now).unwrap_or(0));
+                line.number("clsid", class).number("cfd", client.descriptor).number("size", bytes);
+            }
+        }
+        line.end_event(asking.database, client.user.as_deref());
+        self.tell(chosen);
+    }
+
+    /// Whether anybody wants to hear of connections that open and close.
+    pub fn shows_connections(&self) -> bool {
+        self.taps.iter().any(|tap| tap.filter.has(Stream::Connections))
+    }
+
+    /// The connection in `slot` has opened, or ends for a `reason`. Only its first one is told.
+    pub fn show_connection(&mut self, slot: u32, reason: Option<&str>) {
+        let Some(Some(known)) = self.clients.get_mut(slot as usize) else { return };
+        if known.is_closed {
+            return;
+        }
+        known.is_closed = reason.is_some();
+        let chosen = self.choose(Stream::Connections, Some(slot), |_| true);
+        let (line, client) = (&mut self.line, client(&self.clients, slot));
+        match reason {
+            None => line.event(self.micros, "conn_new").place(client),
+            Some(reason) => {
+                line.event(self.micros, "conn_close").place(client).text("reason", reason)
+            }
+        };
+        line.number("cfd", client.descriptor).end_event(Database::FIRST, client.user.as_deref());
+        self.tell(chosen);
+    }
+}
+
+impl Engine {
+    /// Request `sequence` of the connection that is being fed is to be answered by another core or node.
+    #[inline]
+    pub(crate) fn note_awaited(&mut self, sequence: u32, request: &Request<'_>) {
+        if let Some(monitor) = self.monitor() {
+            monitor.await_answer(sequence, request);
+        }
+    }
+
+    /// Shows the items that were evicted since the last time.
+    pub fn show_evictions(&mut self, now: Instant) {
+        let databases = *self.databases();
+        let Some(monitor) = &mut self.finishing.monitor else { return };
+        let lost = self.shard.take_evicted(|Key { database, bytes: key }, item| {
+            let chosen = monitor.choose(Stream::Evictions, None, has_key(key));
+            if chosen != 0 {
+                let line = monitor.line.event(monitor.micros, "eviction").encoded("key", key);
+                line.text("fetch", if item.was_fetched { "yes" } else { "no" });
+                line.number("ttl", item.deadline.seconds_left(now).map_or(-1, |left| left as i64));
+                line.number("la", item.idle_seconds(now)).number("clsid", item.class);
+                line.number("size", item.value_bytes).end_event(databases.shown(database), None);
+                monitor.tell(chosen);
+            }
+        });
+        let taps = monitor.taps.iter_mut();
+        taps.filter(|tap| tap.filter.has(Stream::Evictions)).for_each(|tap| tap.skip(lost));
+    }
+}

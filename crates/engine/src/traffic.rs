@@ -1,0 +1,14 @@
+//! How many requests a core has taken, and where they were answered.
+
+/// Requests of this core.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Of its own connections.
+    pub taken: u64,
+    /// Those of them that were forwarded to other cores.
+    pub forwarded: u64,
+    /// Answered for other cores.
+    pub served: u64,
+    /// Of clients that have logged in, with refused ones and commands without a key.
+    pub of_users: u64,
+}

@@ -1,0 +1,86 @@
+//! The clients that watch the node, and the lines that wait for each.
+//!
+//! A core hands over the lines of a turn in one piece before that turn's answers leave, so what one client does
+//! after another has been answered is shown after it. Refused: messages of the mesh, of which a turn takes
+//! only a few, so that those of node commands would wait behind them.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use ringlane_engine::WATCHERS_MAX;
+use ringlane_protocol::watch::WatchFilter;
+
+/// Bytes of lines that may wait for one watcher. With more, cores skip its lines from their next turn on.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+
+/// The watchers of a node.
+#[derive(Default)]
+pub(super) struct Watchers {
+    all: Mutex<Vec<Arc<Watcher>>>,
+    /// Counts their changes: all that a turn looks at while there are none.
+    revision: AtomicU64,
+}
+
+/// One of them.
+pub(super) struct Watcher {
+    pub(super) filter: Arc<WatchFilter>,
+    /// The core of its connection.
+    pub(super) core: u32,
+    /// Whole lines, oldest first.
+    waiting: Mutex<VecDeque<Vec<u8>>>,
+    waiting_bytes: AtomicUsize,
+}
+
+impl Watchers {
+    /// Adds one, unless there are too many.
+    pub(super) fn add(&self, filter: WatchFilter, core: u32) -> Option<Arc<Watcher>> {
+        let mut all = self.all();
+        if all.len() == WATCHERS_MAX {
+            return None;
+        }
+        let (waiting, waiting_bytes) = Default::default();
+        all.push(Arc::new(Watcher { filter: Arc::new(filter), core, waiting, waiting_bytes }));
+        self.revision.fetch_add(1, Ordering::SeqCst);
+        all.last().cloned()
+    }
+
+    pub(super) fn remove(&self, watcher: &Arc<Watcher>) {
+        self.all().retain(|other| !Arc::ptr_eq(other, watcher));
+        self.revision.fetch_add(1, Ordering::SeqCst);
+    }
+
+    #[inline]
+    pub(super) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
+    pub(super) fn all(&self) -> MutexGuard<'_, Vec<Arc<Watcher>>> {
+        self.all.lock().expect("a panic ends the process")
+    }
+}
+
+impl Watcher {
+    pub(super) fn has_room(&self) -> bool {
+        self.waiting_bytes.load(Ordering::Relaxed) < WAITING_BYTES_MAX
+    }
+
+    /// Adds lines. True if none were waiting: then its core may be asleep.
+    pub(super) fn push(&self, lines: Vec<u8>) -> bool {
+        let mut waiting = self.waiting();
+        self.waiting_bytes.fetch_add(lines.capacity(), Ordering::Relaxed);
+        waiting.push_back(lines);
+        waiting.len() == 1
+    }
+
+    /// Takes the oldest lines.
+    pub(super) fn pop(&self) -> Option<Vec<u8>> {
+        let lines = self.waiting().pop_front()?;
+        self.waiting_bytes.fetch_sub(lines.capacity(), Ordering::Relaxed);
+        Some(lines)
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, VecDeque<Vec<u8>>> {
+        self.waiting.lock().expect("a panic ends the process")
+    }
+}
