@@ -22,7 +22,7 @@ use super::gathering::{Effort, Gathering};
 use super::links::LinkTable;
 use super::listener::Listener;
 use super::mesh::Mesh;
-use super::net_ring::{NetEvent, NetRing, Received, Token, WaitLimit};
+use super::net_ring::{NetEvent, NetRing, Received, Token};
 use super::node::Node;
 use super::outbound::Outbound;
 use super::prefault::Prefaulter;
@@ -32,15 +32,14 @@ use crate::config::{ListenerKind, Reach};
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
 
+mod idling;
+
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
 /// connections. Half a level of the TTL wheel's first ring, so that items expire within a second of
 /// their deadline.
 const HEARTBEAT_MILLIS: u32 = 250;
 /// The same on a cluster node, which has deadlines for other nodes to meet.
 const COORDINATION_MILLIS: u32 = 25;
-/// How long an idle core waits for other cores to complete a batch of answers before it sends the
-/// available ones. About one turn of a busy core: one send instead of two.
-const DEFERRAL: Duration = Duration::from_micros(200);
 /// Longest wait of a stopping node for a pause between requests.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Maximum items expired, moved or reclaimed per turn.
@@ -511,79 +510,6 @@ impl Worker {
         core.resume_stalled(&mut outbound(&mut self.mesh, &mut self.cluster));
         core.resume_answers(&mut self.mesh);
         core.agenda.resume_receives(&mut core.connections, TURN_INPUT_BYTES);
-    }
-
-    /// Submits the turn's queued operations and waits for work, polling if that is likely to pay
-    /// off.
-    fn wait_for_work(&mut self) {
-        if self.net.queue.has_work() {
-            return self.submit();
-        }
-        if !self.core.agenda.deferred.is_empty() {
-            self.sleep(WaitLimit::Until(DEFERRAL));
-            if !self.net.queue.has_work() && !self.mesh.has_arrivals() {
-                self.core.agenda.end_deferrals(&mut self.core.connections);
-            }
-            return;
-        }
-        if let Some(time) = self.core.throttled_for() {
-            return self.sleep(WaitLimit::Until(time));
-        }
-        let limit = self.core.node.config.busy_poll;
-        if !limit.is_zero()
-            && self.core.poll_policy.may_poll()
-            && !self.net.queue.taskrun_flag_unreliable()
-        {
-            if self.net.queue.has_submissions() {
-                // Remaining deferred work is done before the next request arrives, not after it.
-                return self.submit();
-            }
-            if !self.poll(limit) {
-                self.sleep(WaitLimit::Endless);
-            }
-            return;
-        }
-        let since = std::time::Instant::now();
-        let active = self.core.poll_policy.active_connections(self.core.now);
-        self.sleep(self.gathering.wait_limit(active));
-        self.core.poll_policy.note_slept(since.elapsed(), limit);
-    }
-
-    /// Polls for work for up to `limit`. True if some has arrived.
-    fn poll(&mut self, limit: Duration) -> bool {
-        let since = std::time::Instant::now();
-        let mut polled = Duration::ZERO;
-        let mut arrived = false;
-        while !arrived && polled < limit {
-            for _ in 0..16 {
-                arrived = self.net.queue.has_work() || self.mesh.has_arrivals();
-                if arrived {
-                    self.submit();
-                    break;
-                }
-                std::hint::spin_loop();
-            }
-            polled = since.elapsed();
-        }
-        self.core.poll_policy.note_polled(polled, arrived);
-        arrived
-    }
-
-    /// Submits queued operations and sleeps until the net ring, another core or the heartbeat has
-    /// work, or the wait limit is reached.
-    fn sleep(&mut self, patience: WaitLimit) {
-        let doorbell = &self.core.node.doorbells[self.doorbell];
-        doorbell.begin_sleep();
-        // Check for messages published before the other core could see that this one sleeps.
-        let outcome = if self.mesh.has_arrivals() {
-            self.net.queue.submit()
-        } else {
-            self.net.queue.wait(patience)
-        };
-        doorbell.end_sleep();
-        if let Err(error) = outcome {
-            panic!("io_uring_enter failed for good: {error}");
-        }
     }
 
     /// Shuts down: accepts nothing, answers received requests, closes. True once everything is

@@ -1,0 +1,85 @@
+//! What a core does between two turns when it has no work: it polls, or sleeps.
+
+use std::time::Duration;
+
+use super::Worker;
+use crate::server::net_ring::WaitLimit;
+
+/// How long an idle core waits for other cores to complete a batch of answers before it sends the
+/// available ones. About one turn of a busy core: one send instead of two.
+const DEFERRAL: Duration = Duration::from_micros(200);
+
+impl Worker {
+    /// Submits the turn's queued operations and waits for work, polling if that is likely to pay
+    /// off.
+    pub(super) fn wait_for_work(&mut self) {
+        if self.net.queue.has_work() {
+            return self.submit();
+        }
+        if !self.core.agenda.deferred.is_empty() {
+            self.sleep(WaitLimit::Until(DEFERRAL));
+            if !self.net.queue.has_work() && !self.mesh.has_arrivals() {
+                self.core.agenda.end_deferrals(&mut self.core.connections);
+            }
+            return;
+        }
+        if let Some(time) = self.core.throttled_for() {
+            return self.sleep(WaitLimit::Until(time));
+        }
+        let limit = self.core.node.config.busy_poll;
+        if !limit.is_zero()
+            && self.core.poll_policy.may_poll()
+            && !self.net.queue.taskrun_flag_unreliable()
+        {
+            if self.net.queue.has_submissions() {
+                // Remaining deferred work is done before the next request arrives, not after it.
+                return self.submit();
+            }
+            if !self.poll(limit) {
+                self.sleep(WaitLimit::Endless);
+            }
+            return;
+        }
+        let since = std::time::Instant::now();
+        let active = self.core.poll_policy.active_connections(self.core.now);
+        self.sleep(self.gathering.wait_limit(active));
+        self.core.poll_policy.note_slept(since.elapsed(), limit);
+    }
+
+    /// Polls for work for up to `limit`. True if some has arrived.
+    fn poll(&mut self, limit: Duration) -> bool {
+        let since = std::time::Instant::now();
+        let mut polled = Duration::ZERO;
+        let mut arrived = false;
+        while !arrived && polled < limit {
+            for _ in 0..16 {
+                arrived = self.net.queue.has_work() || self.mesh.has_arrivals();
+                if arrived {
+                    self.submit();
+                    break;
+                }
+                std::hint::spin_loop();
+            }
+            polled = since.elapsed();
+        }
+        self.core.poll_policy.note_polled(polled, arrived);
+        arrived
+    }
+
+    /// Submits queued operations and sleeps until the net ring, another core or the heartbeat has
+    /// work, or the wait limit is reached.
+    fn sleep(&mut self, patience: WaitLimit) {
+        let doorbell = &self.core.node.doorbells[self.doorbell];
+        doorbell.begin_sleep();
+        // Check for messages published before the other core could see that this one sleeps.
+        let outcome = if self.mesh.has_arrivals() {
+            self.net.queue.submit()
+        } else {
+            self.net.queue.wait(patience)
+        };
+        doorbell.end_sleep();
+        if let Err(error) = outcome {
+            panic!("io_uring_enter failed for good: {error}");
+        }
+    }
+}
