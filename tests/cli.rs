@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-#[path = "support/ports.rs"]
-mod ports;
+mod live;
 
-use ports::free_port;
+use live::free_port;
 
 fn ringlane(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_ringlane"))
@@ -90,7 +89,7 @@ fn every_invalid_value_ends_with_one_sentence_that_names_it() {
         ("-l 300.1.1.1", "300.1.1.1"),
         ("--listen=", "--listen \"\""),
         ("-t 0", "--cores 0"),
-        ("-t 100000", "100000"),
+        ("-t 100000 --cpus 0", "100000"),
         ("--cpus 0-", "--cpus 0-"),
         ("--cpus 100000", "CPU 100000"),
         ("-c 0", "--max-connections 0"),
@@ -292,6 +291,17 @@ fn the_readme_names_every_flag() {
     let missing: Vec<&&str> =
         flags.iter().filter(|flag| !readme.contains(&format!("`{flag}"))).collect();
     assert!(missing.is_empty(), "README.md lacks {missing:?}");
+}
+
+#[test]
+fn a_line_of_memcached_with_two_ports_and_many_threads_is_served() {
+    let second = format!("127.0.0.1:{}", free_port());
+    let server = live::Server::start(&["-m", "512", "-t", "4096", "--verbose", "-l", &second]);
+    assert!(server.stat("threads") < 4096);
+    server.connect().store("key", b"value");
+    let mut other = live::Client::new(std::net::TcpStream::connect(&second).expect("it listens"));
+    assert_eq!(other.fetch("key").as_deref(), Some(&b"value"[..]));
+    assert_eq!(other.stats_of("settings")["inter"], format!("127.0.0.1,{second}"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Turns settings and host facts into one valid [`Config`]; pure, so every default is testable.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ringlane::config::describe;
 use ringlane::config::notifications::Notifications;
@@ -30,7 +30,7 @@ pub struct Resolution {
 /// Completes `settings` from the defaults and the host, and checks the result.
 pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliError> {
     let mut notes = Vec::new();
-    let (listen, port) = addresses(&settings)?;
+    let (listen, port, further_addresses) = addresses(&settings, &mut notes)?;
     let memory_bytes = match settings.memory {
         Some(memory) => memory.0,
         None => MEMORY_BYTES.min(host.memory_bytes / 4) >> 20 << 20,
@@ -41,6 +41,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     let mut config = Config {
         listen,
         port,
+        further_addresses,
         redis_port: settings.redis_port.map(|port| port.0),
         http_port: settings.http_port.map(|port| port.0),
         redis_cluster: settings.redis_cluster.unwrap_or(false),
@@ -133,7 +134,7 @@ fn open_to_all(config: &Config, is_allowed: bool) -> Result<Option<String>, CliE
         config.auth_file.is_none() && !config.tls.as_ref().is_some_and(has_certificates)
     };
     let (address, harm, flag) = if is_open(TlsConfig::authenticates_everybody)
-        && let Some(address) = config.listen.iter().find(|address| is_exposed(address))
+        && let Some(address) = config.main_addresses().map(|it| it.ip()).find(is_exposed)
     {
         (address.to_string(), "read and change everything", "--tls")
     } else if is_open(TlsConfig::authenticates_operators)
@@ -154,30 +155,29 @@ fn open_to_all(config: &Config, is_allowed: bool) -> Result<Option<String>, CliE
     }
 }
 
-/// TCP addresses and their one port. A unix socket alone means no TCP, as with memcached.
-fn addresses(settings: &Settings) -> Result<(Vec<IpAddr>, u16), CliError> {
+/// The TCP addresses that have the main port, that port, and the addresses with another. A unix socket alone
+/// means no TCP, as with memcached.
+fn addresses(
+    settings: &Settings,
+    notes: &mut Vec<String>,
+) -> Result<(Vec<IpAddr>, u16, Vec<SocketAddr>), CliError> {
+    let given = settings.listen.as_deref().unwrap_or_default();
     let mut port = settings.port.map(|port| port.0);
-    for address in settings.listen.iter().flatten() {
-        match (address.port, port) {
-            (Some(own), Some(other)) if own != other => {
-                return Err(CliError(format!(
-                    "--listen {}:{own} conflicts with port {other}: all addresses share one port, \
-                     so choose one",
-                    address.ip
-                )));
-            }
-            (own, other) => port = own.or(other),
-        }
+    let is_used = |port: u16| given.iter().any(|it| it.port.is_none_or(|own| own == port));
+    if let Some(unused) = port.take_if(|port| *port != 0 && !given.is_empty() && !is_used(*port)) {
+        notes.push(format!(
+            "port {unused} is not listened on: each address of --listen has its own"
+        ));
     }
+    let port = port.or(given.iter().find_map(|address| address.port));
     let unix_only = settings.unix_socket.is_some()
         && settings.listen.is_none()
         && settings.redis_port.is_none()
         && settings.http_port.is_none()
         && settings.tls_port.is_none()
         && settings.shard_ports.is_none();
-    Ok(match port {
-        Some(0) if unix_only => (vec![], PORT),
-        None if unix_only => (vec![], PORT),
+    let port = match port {
+        Some(0) | None if unix_only => return Ok((vec![], PORT, vec![])),
         Some(0) => {
             return Err(CliError(
                 "--port 0 leaves nothing to listen on: use a port from 1 to 65535, or give only \
@@ -185,19 +185,20 @@ fn addresses(settings: &Settings) -> Result<(Vec<IpAddr>, u16), CliError> {
                     .into(),
             ));
         }
-        port => {
-            let mut listen: Vec<IpAddr> = Vec::new();
-            for address in settings.listen.iter().flatten() {
-                if !listen.contains(&address.ip) {
-                    listen.push(address.ip);
-                }
-            }
-            if listen.is_empty() {
-                listen.push(Ipv4Addr::LOCALHOST.into());
-            }
-            (listen, port.unwrap_or(PORT))
+        port => port.unwrap_or(PORT),
+    };
+    let (mut listen, mut further) = (Vec::new(), Vec::new());
+    for address in given.iter().map(|it| SocketAddr::new(it.ip, it.port.unwrap_or(port))) {
+        match address.port() == port {
+            true if !listen.contains(&address.ip()) => listen.push(address.ip()),
+            false if !further.contains(&address) => further.push(address),
+            _ => {}
         }
-    })
+    }
+    if listen.is_empty() {
+        listen.push(Ipv4Addr::LOCALHOST.into());
+    }
+    Ok((listen, port, further))
 }
 
 /// The CPU of each core.
@@ -212,14 +213,19 @@ fn cpus(
     let mut cpus = named.clone().unwrap_or_else(|| host.allowed_cpus.clone());
     if let Some(count) = settings.cores {
         let count = count.0 as usize;
-        if count > cpus.len() {
-            let whose = if named.is_some() { "in --cpus" } else { "that this process may use" };
+        let (have, listed) = (cpus.len(), describe::ranges(&cpus));
+        let fix = "list a CPU twice in --cpus to run two cores on it";
+        if count > have && named.is_some() {
             return Err(CliError(format!(
-                "--cores {count} exceeds the {} CPUs {whose} ({}): lower it, or list a CPU twice \
-                 in --cpus to run two cores on it",
-                cpus.len(),
-                describe::ranges(&cpus)
+                "--cores {count} exceeds the {have} CPUs in --cpus ({listed}): lower it, or {fix}"
             )));
+        }
+        // Lines written for memcached ask for threads freely. Cores that share a CPU would wait for each other.
+        if count > have {
+            notes.push(format!(
+                "using {have} cores instead of {count}, one for each CPU that this process may use \
+                 ({listed}); {fix}"
+            ));
         }
         cpus.truncate(count);
     } else if named.is_none() {
@@ -346,8 +352,11 @@ mod tests {
         assert_eq!(config("--cpus 5,4", &host()).cpus, [5, 4]);
         assert_eq!(config("--cpus 5,4 -t 1", &host()).cpus, [5]);
         assert_eq!(config("--cpus 1,1", &host()).cpus, [1, 1]);
-        let text = complaint("-t 5");
-        assert!(text.contains("--cores 5") && text.contains("0-1,4-5"), "{text}");
+        let text = complaint("-t 3 --cpus 4,5");
+        assert!(text.contains("--cores 3") && text.contains("4-5"), "{text}");
+        let Resolution { config, notes } = resolve(settings("-t 5"), &host()).expect("valid");
+        assert_eq!(config.cpus, [0, 1, 4, 5]);
+        assert!(notes[0].contains("4 cores instead of 5"), "{notes:?}");
     }
 
     #[test]
@@ -391,12 +400,23 @@ mod tests {
     }
 
     #[test]
-    fn addresses_share_one_port() {
+    fn addresses_have_their_own_port_or_the_main_one() {
         assert_eq!(config("-l 127.0.0.1:11300,127.0.0.2", &host()).port, 11300);
         assert_eq!(config("-l 127.0.0.1,127.0.0.1", &host()).listen.len(), 1);
-        let text = complaint("-l 127.0.0.1:11300,127.0.0.2:11301");
-        assert!(text.contains("127.0.0.2:11301") && text.contains("11300"), "{text}");
-        assert!(complaint("-l 127.0.0.1:11300 -p 11301").contains("11301"));
+        for (line, listened, notes) in [
+            ("-l 127.0.0.1:1,127.0.0.1:2,127.0.0.1:2", "[127.0.0.1:1, 127.0.0.1:2]", 0),
+            ("-l 127.0.0.1:1,127.0.0.2:2", "[127.0.0.1:1, 127.0.0.2:2]", 0),
+            ("-l 127.0.0.1:1,127.0.0.2 -p 3", "[127.0.0.1:1, 127.0.0.2:3]", 0),
+            ("-l 127.0.0.1:1 -p 3", "[127.0.0.1:1]", 1),
+        ] {
+            let resolved = resolve(settings(line), &host()).expect(line);
+            assert_eq!(format!("{:?}", resolved.config.client_addresses()), listened);
+            assert_eq!(resolved.notes.len(), notes, "{line}");
+        }
+        assert!(complaint("-l 127.0.0.1:1,10.0.0.1:2").contains("--allow-anonymous"));
+        for other in ["--redis-port 2", "--http-port 2", "--shard-ports 2", "--admin 127.0.0.1:2"] {
+            assert!(complaint(&format!("-l 127.0.0.1:1,127.0.0.1:2 {other}")).contains(":2 "));
+        }
     }
 
     #[test]

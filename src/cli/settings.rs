@@ -44,7 +44,7 @@ settings! {
 #[derive(Args, Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Settings {
-    /// Comma-separated addresses to listen on [default: 127.0.0.1]
+    /// Comma-separated addresses to listen on, each with or without a port [default: 127.0.0.1]
     #[arg(short = 'l', long, value_name = "ADDR", value_delimiter = ',', help_heading = NETWORK)]
     #[serde(deserialize_with = "list")]
     pub listen: Option<Vec<ListenArgument>>,

@@ -1,7 +1,6 @@
 //! The configuration in words, one line per setting: for `ringlane check` and the admin port's `/config`.
 
 use std::fmt::Write;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::node_address::NodeAddress;
@@ -25,11 +24,7 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
         Some(span) => format!("{} s", span.as_secs()),
         None => none.to_owned(),
     };
-    let mut listening: Vec<String> = config
-        .listen
-        .iter()
-        .map(|&address| SocketAddr::new(address, config.port).to_string())
-        .collect();
+    let mut listening: Vec<String> = config.main_addresses().map(|it| it.to_string()).collect();
     if let Some(unix) = &config.unix_socket {
         listening.push(format!("{} (mode {:o})", unix.path.display(), unix.mode));
     }

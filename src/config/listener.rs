@@ -85,7 +85,13 @@ impl Config {
         self.tls.as_ref()?.port
     }
 
-    /// The TCP addresses at which core `core` listens: every port at each address.
+    /// The TCP addresses that were given for clients of all protocols.
+    pub fn main_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let with_port = self.listen.iter().map(|&ip| SocketAddr::new(ip, self.port));
+        with_port.chain(self.further_addresses.iter().copied())
+    }
+
+    /// The TCP addresses at which core `core` listens: every port at each address, and the further addresses.
     pub fn listen_addresses(&self, core: usize) -> impl Iterator<Item = ListenAddress> {
         let ports = [
             Some((self.port, Reach::Node, ListenerKind::PLAIN)),
@@ -94,12 +100,16 @@ impl Config {
             self.tls_port().map(|port| (port, Reach::Node, ListenerKind::TLS)),
             self.shard_port(core).map(|port| (port, Reach::Core, ListenerKind::PLAIN)),
         ];
-        self.listen.iter().flat_map(move |&ip| {
-            ports.into_iter().flatten().map(move |(port, reach, kind)| ListenAddress {
-                address: SocketAddr::new(ip, port),
-                reach,
-                kind: self.guarded(self.encrypted(kind)),
-            })
+        let usual = self.listen.iter().flat_map(move |&ip| {
+            let ports = ports.into_iter().flatten();
+            ports.map(move |(port, reach, kind)| (SocketAddr::new(ip, port), reach, kind))
+        });
+        let further = self.further_addresses.iter();
+        let further = further.map(|&address| (address, Reach::Node, ListenerKind::PLAIN));
+        usual.chain(further).map(|(address, reach, kind)| ListenAddress {
+            address,
+            reach,
+            kind: self.guarded(self.encrypted(kind)),
         })
     }
 
@@ -139,6 +149,17 @@ impl Config {
         require(port != 0, || "HTTP port 0 cannot be listened on: omit it for none".into())?;
         require(self.other_ports().all(|other| other != port), || {
             format!("HTTP port {port} is in use for other clients: use another")
+        })
+    }
+
+    /// Listeners share their ports, so the kernel would not refuse two kinds at one.
+    fn check_further_addresses(&self) -> Result<(), ConfigError> {
+        let shard_ports = || (0..self.core_count()).filter_map(|core| self.shard_port(core));
+        let taken = || self.other_ports().chain(self.http_port).chain(shard_ports());
+        self.further_addresses.iter().try_for_each(|address| {
+            require(address.port() != 0 && taken().all(|port| port != address.port()), || {
+                format!("the port of {address} is 0 or in use for other clients: use another")
+            })
         })
     }
 
@@ -199,6 +220,7 @@ impl Config {
                 })?;
             }
         }
+        self.check_further_addresses()?;
         if let Some(admin) = self.admin {
             require(!self.is_client_address(admin), || {
                 format!(

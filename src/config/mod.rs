@@ -77,6 +77,8 @@ pub struct Config {
     pub listen: Vec<IpAddr>,
     /// TCP port of the listen addresses. Never 0.
     pub port: u16,
+    /// Addresses with another port than that, which offer the same. The additional ports below are not opened there.
+    pub further_addresses: Vec<SocketAddr>,
     /// A TCP port of the listen addresses that speaks Redis' protocol only.
     pub redis_port: Option<u16>,
     /// An additional port that serves items over HTTP.
@@ -270,6 +272,7 @@ impl Default for Config {
         Self {
             listen: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)],
             port: PORT,
+            further_addresses: Vec::new(),
             redis_port: None,
             http_port: None,
             redis_cluster: false,

@@ -404,9 +404,8 @@ pub(crate) fn random_seed() -> u64 {
 fn announce(node: &Node) {
     let config = &node.config;
     let addresses: Vec<String> = config
-        .listen
-        .iter()
-        .map(|address| std::net::SocketAddr::new(*address, config.port).to_string())
+        .main_addresses()
+        .map(|address| address.to_string())
         .chain(config.redis_port.iter().map(|port| format!("port {port} for Redis clients")))
         .chain(config.http_port.iter().map(|port| format!("port {port} for HTTP")))
         .chain(config.tls_port().map(|port| format!("port {port} with TLS")))

@@ -16,6 +16,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         let comma = if listen.is_empty() { "" } else { "," };
         write!(listen, "{comma}{address}").expect("a string takes everything");
     }
+    for address in &config.further_addresses {
+        write!(listen, ",{address}").expect("a string takes everything");
+    }
     let oldest = match snapshot.flushed_at.as_millis() {
         0 => 0,
         _ => snapshot
