@@ -11,13 +11,11 @@ use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 
 use super::CliError;
+use super::asking::Port;
+use super::dialling::Dialling;
 use super::values::{UnitDuration, complaint};
-use asking::Port;
-use dialling::Dialling;
 
 mod all_nodes;
-mod asking;
-mod dialling;
 mod distribution;
 mod hot_keys;
 mod rotation;

@@ -12,7 +12,9 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use ringlane::server::host::HostFacts;
 
+mod asking;
 mod cluster;
+mod dialling;
 mod file;
 mod inquire;
 mod key_file;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::asking::Port;
 use super::{Cluster, Target};
 use crate::cli::CliError;
+use crate::cli::asking::Port;
 
 /// Names and values.
 pub(super) type Stats = BTreeMap<String, String>;

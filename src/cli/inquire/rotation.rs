@@ -8,10 +8,10 @@ use ringlane::steering::{SteeringCommand, SteeringRequest};
 use ringlane_cluster::keys::RotationRound;
 
 use super::Cluster;
-use super::asking::Port;
-use super::dialling::Dialling;
 use super::steering::{proof, show};
 use crate::cli::CliError;
+use crate::cli::asking::Port;
+use crate::cli::dialling::Dialling;
 use crate::cli::key_file::KeyFile;
 
 /// Which nodes change their key, and from which to which.

@@ -9,9 +9,9 @@ use ringlane_cluster::keys::AuthKey;
 use ringlane_types::time::Instant;
 
 use super::Cluster;
-use super::asking::Port;
-use super::dialling::Dialling;
 use crate::cli::CliError;
+use crate::cli::asking::Port;
+use crate::cli::dialling::Dialling;
 use crate::cli::key_file::KeyFile;
 
 /// Pause between two looks at a node that is drained. It shows for longer that it is.
