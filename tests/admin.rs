@@ -146,6 +146,23 @@ fn a_dump_of_a_class_ends_with_the_last_whole_line_of_two_mebibytes() {
 }
 
 #[test]
+fn a_dump_of_an_idle_node_does_not_wait_for_traffic() {
+    let node = Node::start();
+    let (server, mut client) = (&node.server, node.server.connect());
+    let stores = (0..100_000).map(|number| format!("ms {number} 1 q\r\nv\r\n"));
+    assert_eq!(client.ask(&(stores.collect::<String>() + "mn")), "MN");
+    let awake = || server.cpu_time() + server.waited_for_cpu("");
+    let (begun, before) = (std::time::Instant::now(), awake());
+    client.send(b"lru_crawler metadump all\r\n");
+    let lines = std::io::BufRead::lines(std::io::BufReader::new(client.socket()));
+    let lines = lines.map(|line| line.expect("an answer")).take_while(|line| line != "END");
+    assert_eq!(lines.filter(|line| line.starts_with("key=")).count(), 100_000);
+    // Sleeping until a timer after each of its 1,563 slices took seven seconds.
+    let asleep = begun.elapsed().saturating_sub(awake() - before);
+    assert!(asleep < Duration::from_secs(4), "{asleep:?}");
+}
+
+#[test]
 fn stats_is_one_object_of_all_topics() {
     let node = Node::start();
     let mut client = node.server.connect();
