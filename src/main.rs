@@ -28,6 +28,7 @@ fn main() -> ExitCode {
             print(&text);
             Ok(())
         }
+        Ok(Command::Exit(code)) => return code,
         Err(error) => Err(error.into()),
     };
     match outcome {

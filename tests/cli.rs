@@ -8,7 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+#[path = "support/authority.rs"]
+mod authority;
 mod live;
+#[path = "cli/operating.rs"]
+mod operating;
+#[path = "cli/top.rs"]
+mod top;
 
 use live::free_port;
 

@@ -1,17 +1,36 @@
 //! How a running node is asked: over its client port, or over its admin port.
+//!
+//! A client port is asked for statistics in memcached's [`text`] protocol, which has all topics, and for items in
+//! Redis' ([`resp`]), which has any key and all databases. An [`Asker`] keeps its connections, so that asking every
+//! second costs the node no handshake and no login.
 
 use std::fmt;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::time::Duration;
 
-use super::dialling::{Dialling, Stream};
-use crate::cli::CliError;
-use crate::cli::values::complaint;
+use serde_json::Value;
 
-/// Longest answer of an admin port in bytes: more than the largest cluster has to say.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+use super::CliError;
+use super::dialling::{Dialling, PATIENCE, Stream};
+use super::values::{complaint, printable};
+pub(super) use resp::RedisAnswer;
+
+mod http;
+mod resp;
+pub(super) mod text;
+
+/// Longest line of an answer in bytes.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// Topics for which the node walks over all its keys, and the longest wait for them.
+const WALKS: [&str; 2] = ["bigkeys", "prefixes"];
+const WALK_PATIENCE: Duration = Duration::from_secs(600);
 
 /// What else it means if a node closes without an answer.
 const OR_TLS: &str = "or wants TLS (--tls-ca) or a valid certificate (--tls-cert)";
+
+/// A connection whose answers are read by lines.
+pub(super) type Wire = BufReader<Box<dyn Stream>>;
 
 /// An address of a node, with the flag that named it.
 #[derive(Clone, Copy, Debug)]
@@ -29,26 +48,33 @@ impl fmt::Display for Port<'_> {
     }
 }
 
-impl Port<'_> {
-    fn connect(self) -> io::Result<Box<dyn Stream>> {
+impl<'a> Port<'a> {
+    fn dialling(self) -> &'a Dialling {
+        let (Port::Client(_, dialling) | Port::Admin(_, dialling)) = self;
+        dialling
+    }
+
+    fn connect(self, patience: Duration) -> io::Result<Wire> {
         let (Port::Client(address, dialling) | Port::Admin(address, dialling)) = self;
-        dialling.connect(address)
+        dialling.connect(address, patience).map(BufReader::new)
+    }
+
+    /// User and password, if a login was given.
+    fn login(self) -> io::Result<Option<[Vec<u8>; 2]>> {
+        let Some(login) = self.dialling().login()? else { return Ok(None) };
+        let colon = memchr::memchr(b':', &login).ok_or(ErrorKind::PermissionDenied)?;
+        Ok(Some([login[..colon].into(), login[colon + 1..].into()]))
     }
 
     /// The statistics of `topic`, as names and values.
     pub(super) fn stats(self, topic: &str) -> Result<Vec<(String, String)>, CliError> {
-        let lines = match self {
-            Port::Client(..) => stats_of_client_port(self, topic),
-            Port::Admin(..) => stats_of_admin_port(self, topic),
-        };
-        let lines = lines.map_err(|error| self.complaint(&error))?;
-        let pairs = lines.iter().filter_map(|line| line.split_once(' '));
-        Ok(pairs.map(|(name, value)| (name.into(), value.into())).collect())
+        Asker::new(self, 0).stats(topic)
     }
 
     /// Gives an admin port a command; what came of it. `proof` shows that the operator has the cluster's key.
     pub(super) fn command(self, target: &str, proof: Option<String>) -> Result<String, CliError> {
-        let answer = request(self, "POST", target, proof);
+        let request = http::AdminRequest { method: "POST", target, body: "", proof };
+        let answer = self.connect(PATIENCE).and_then(|mut wire| request.ask(self, &mut wire));
         match answer.map_err(|error| self.complaint(&error))? {
             (200, text) => Ok(text),
             (403 | 409, text) => Err(CliError(text.trim_end().into())),
@@ -57,7 +83,7 @@ impl Port<'_> {
     }
 
     /// The sentence about a node that does not answer as it should.
-    fn complaint(self, error: &io::Error) -> CliError {
+    pub(super) fn complaint(self, error: &io::Error) -> CliError {
         let (flag, address, example) = match self {
             Port::Client(address, _) => ("--address", address, "127.0.0.1:11211"),
             Port::Admin(address, _) => ("--admin", address, "127.0.0.1:9100"),
@@ -75,85 +101,150 @@ impl Port<'_> {
                     }
                 }
             }
-            ErrorKind::PermissionDenied if matches!(self, Port::Admin(..)) => {
+            ErrorKind::PermissionDenied => {
                 "wants a valid login: give a file with USER:PASSWORD as --login-file".into()
             }
-            ErrorKind::PermissionDenied => {
-                "lets in only clients that log in: ask the node's admin port with --admin".into()
+            ErrorKind::Unsupported => {
+                "speaks only Redis' protocol: use the node's --port, or --admin".into()
             }
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => "did not answer within 5 s".into(),
-            _ => return CliError(format!("{flag} {address} cannot be queried: {error}")),
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => "did not answer in time".into(),
+            _ => format!("cannot be queried: {}", printable(&error.to_string())),
         };
         CliError(complaint(flag, address, &reason))
     }
 }
 
-fn stats_of_client_port(port: Port<'_>, topic: &str) -> io::Result<Vec<String>> {
-    let mut socket = port.connect()?;
-    let topic = if topic == "general" { "" } else { topic };
-    socket.write_all(format!("stats {topic}\r\n").as_bytes())?;
-    let mut lines = Vec::new();
-    for line in BufReader::new(socket).lines() {
-        let line = line?;
-        match line.trim_end() {
-            "END" => return Ok(lines),
-            "CLIENT_ERROR unauthenticated" => return Err(ErrorKind::PermissionDenied.into()),
-            line => match line.strip_prefix("STAT ") {
-                Some(pair) => lines.push(pair.to_owned()),
-                None => return Err(ErrorKind::InvalidData.into()),
-            },
+/// Asks one port again and again.
+pub(super) struct Asker<'a> {
+    /// Whom it asks.
+    pub port: Port<'a>,
+    /// The database of Redis' commands.
+    pub database: u8,
+    /// Longest wait for an answer.
+    patience: Duration,
+    /// For the text protocol, or for HTTP.
+    main: Option<Wire>,
+    /// A connection speaks one protocol.
+    redis: Option<Wire>,
+}
+
+impl<'a> Asker<'a> {
+    /// Connects only when it is asked something.
+    pub(super) fn new(port: Port<'a>, database: u8) -> Self {
+        Self { port, database, patience: PATIENCE, main: None, redis: None }
+    }
+
+    /// Whether it has [`Self::page`] rather than [`Self::redis`].
+    pub(super) fn is_admin(&self) -> bool {
+        matches!(self.port, Port::Admin(..))
+    }
+
+    /// The statistics of `topic`, as names and values.
+    pub(super) fn stats(&mut self, topic: &str) -> Result<Vec<(String, String)>, CliError> {
+        let (port, patience) = (self.port, self.patience);
+        if WALKS.contains(&topic) && patience < WALK_PATIENCE {
+            return Self { patience: WALK_PATIENCE, ..Self::new(port, 0) }.stats(topic);
+        }
+        let lines = match port {
+            Port::Client(..) => exchange(
+                port,
+                &mut self.main,
+                || text::open(port, patience),
+                |it| text::stats(it, topic),
+            )?,
+            Port::Admin(..) => {
+                let text = self.request("GET", &format!("/stats/{topic}"), "")?;
+                text.lines().map(str::to_owned).collect()
+            }
+        };
+        let pairs = lines.iter().filter_map(|line| line.split_once(' '));
+        Ok(pairs.map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
+    /// A page of JSON of an admin port.
+    pub(super) fn page(
+        &mut self,
+        method: &str,
+        target: &str,
+        body: &str,
+    ) -> Result<Value, CliError> {
+        let page = serde_json::from_str(&self.request(method, target, body)?).ok();
+        page.filter(Value::is_object)
+            .ok_or_else(|| self.port.complaint(&ErrorKind::InvalidData.into()))
+    }
+
+    fn request(&mut self, method: &str, target: &str, body: &str) -> Result<String, CliError> {
+        let (port, patience) = (self.port, self.patience);
+        let request = http::AdminRequest { method, target, body, proof: None };
+        match exchange(
+            port,
+            &mut self.main,
+            || port.connect(patience),
+            |wire| request.ask(port, wire),
+        )? {
+            (200, text) => Ok(text),
+            (_, text) => Err(self.refusal(&text)),
         }
     }
-    Err(ErrorKind::UnexpectedEof.into())
-}
 
-fn stats_of_admin_port(port: Port<'_>, topic: &str) -> io::Result<Vec<String>> {
-    match request(port, "GET", &format!("/stats/{topic}"), None)? {
-        (200, text) => Ok(text.lines().map(str::to_owned).collect()),
-        (403 | 503, text) => Err(io::Error::other(text.trim_end().to_owned())),
-        _ => Err(ErrorKind::InvalidData.into()),
+    /// What a client port answers to a command of Redis, unless that is an error.
+    pub(super) fn redis(&mut self, words: &[&[u8]]) -> Result<RedisAnswer, CliError> {
+        let (port, database) = (self.port, self.database);
+        let open = || resp::open(port, database);
+        match exchange(port, &mut self.redis, open, |wire| resp::ask(wire, words))? {
+            RedisAnswer::Error(line) => Err(self.refusal(&line)),
+            answer => Ok(answer),
+        }
+    }
+
+    fn refusal(&self, why: &str) -> CliError {
+        let why = why.lines().next().unwrap_or_default();
+        CliError(format!("{} refuses: {}", self.port, printable(why.trim_start_matches("ERR "))))
     }
 }
 
-/// Sends one request to an admin port, with a `proof` or else the login; status and body of the answer.
-fn request(
+/// Asks over the connection that is `kept`, or over a new one if there is none or the node has closed it, as it does
+/// with idle ones. After a failure none is kept, since a late answer would be taken for the next.
+fn exchange<T>(
     port: Port<'_>,
-    method: &str,
-    target: &str,
-    proof: Option<String>,
-) -> io::Result<(u16, String)> {
-    let (Port::Client(_, dialling) | Port::Admin(_, dialling)) = port;
-    let authorization = proof.or(dialling.authorization()?);
-    let fields = authorization.map(|it| format!("Authorization: {it}\r\n")).unwrap_or_default();
-    let mut socket = port.connect()?;
-    let head =
-        format!("{method} {target} HTTP/1.1\r\nHost: {port}\r\n{fields}Connection: close\r\n\r\n");
-    socket.write_all(head.as_bytes())?;
-    let mut answer = String::new();
-    socket.take(ANSWER_BYTES_MAX).read_to_string(&mut answer)?;
-    match parse_answer(&answer).ok_or(ErrorKind::InvalidData)? {
-        (401, _) => Err(ErrorKind::PermissionDenied.into()),
-        answer => Ok(answer),
-    }
+    kept: &mut Option<Wire>,
+    open: impl Fn() -> io::Result<Wire>,
+    ask: impl Fn(&mut Wire) -> io::Result<T>,
+) -> Result<T, CliError> {
+    use ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    let over = |mut wire| ask(&mut wire).map(|answer| (wire, answer));
+    let is_closed =
+        |error: &io::Error| [BrokenPipe, ConnectionReset, UnexpectedEof].contains(&error.kind());
+    let first = kept.take().map(over).filter(|first| !first.as_ref().is_err_and(is_closed));
+    let outcome = first.unwrap_or_else(|| over(open()?));
+    let (wire, answer) = outcome.map_err(|error| port.complaint(&error))?;
+    *kept = Some(wire);
+    Ok(answer)
 }
 
-/// Status and body of a whole HTTP answer.
-fn parse_answer(answer: &str) -> Option<(u16, String)> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?.parse().ok()?;
-    Some((status, body.into()))
+/// The next line, without its end.
+fn read_line(wire: &mut impl BufRead) -> io::Result<String> {
+    continue_line(wire, &mut Vec::new())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The same for a line of which some has been read, and stays in `begun` if the rest does not come in time.
+fn continue_line(wire: &mut impl BufRead, begun: &mut Vec<u8>) -> io::Result<String> {
+    wire.take((LINE_BYTES_MAX - begun.len()) as u64).read_until(b'\n', begun)?;
+    let line = begun.strip_suffix(b"\n").ok_or(ErrorKind::UnexpectedEof)?;
+    let line = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(line)).into();
+    begun.clear();
+    Ok(line)
+}
 
-    #[test]
-    fn an_answer_has_a_status_and_a_body() {
-        let answer = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 3\r\n\r\nno\n";
-        assert_eq!(parse_answer(answer), Some((503, "no\n".into())));
-        for other in ["", "VALUE a 0 1\r\n\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.1 x\r\n\r\n"] {
-            assert_eq!(parse_answer(other), None, "{other}");
-        }
-    }
+/// The next `count` bytes. Memory is taken as they arrive, not as it is announced.
+fn read_bytes(wire: &mut impl BufRead, count: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let is_whole = wire.take(count).read_to_end(&mut bytes)? as u64 == count;
+    is_whole.then_some(bytes).ok_or(ErrorKind::UnexpectedEof.into())
+}
+
+/// Sends all of a request.
+fn send(wire: &mut Wire, request: &[u8]) -> io::Result<()> {
+    wire.get_mut().write_all(request)?;
+    wire.get_mut().flush()
 }

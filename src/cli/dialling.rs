@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +16,10 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use zeroize::Zeroizing;
 
 /// Longest wait for an answer; a healthy node answers within milliseconds.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Longest file with a login in bytes.
 const LOGIN_BYTES_MAX: usize = 2048;
@@ -38,27 +40,44 @@ pub(super) struct Dialling {
     /// PEM file with its private key [default: the certificate's file]
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// File with a line USER:PASSWORD, for the admin port of a node with users
+    /// File with a line USER:PASSWORD, for a node with users
     #[arg(long, value_name = "FILE")]
     login_file: Option<PathBuf>,
 }
 
 impl Dialling {
-    /// What logs in at an admin port, if a login was given.
-    pub(super) fn authorization(&self) -> io::Result<Option<String>> {
+    /// `USER:PASSWORD`, if a login was given.
+    pub(super) fn login(&self) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
         let Some(path) = &self.login_file else { return Ok(None) };
         let unusable = |why| io::Error::other(format!("--login-file {} {why}", path.display()));
         let login = secret_file::read(path, LOGIN_BYTES_MAX).map_err(unusable)?;
         let line = login.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
-        Ok(Some(format!("Basic {}", Base64::encode_string(line))))
+        Ok(Some(line.to_vec().into()))
     }
 
-    /// Connects to `HOST:PORT`. With TLS the node's certificate must be valid for that host.
-    pub(super) fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        let unresolved = || io::Error::other("the name has no address");
-        let target = address.to_socket_addrs()?.next().ok_or_else(unresolved)?;
-        let mut socket = TcpStream::connect_timeout(&target, PATIENCE)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+    /// What logs in at an admin port, if a login was given.
+    pub(super) fn authorization(&self) -> io::Result<Option<String>> {
+        Ok(self.login()?.map(|login| format!("Basic {}", Base64::encode_string(&login))))
+    }
+
+    /// Connects to `HOST:PORT`, or to a unix socket, which is never encrypted. With TLS the node's certificate must
+    /// be valid for that host. `patience` is for each read.
+    pub(super) fn connect(&self, address: &str, patience: Duration) -> io::Result<Box<dyn Stream>> {
+        if address.starts_with(['/', '.']) {
+            let socket = UnixStream::connect(address)?;
+            socket.set_read_timeout(Some(patience))?;
+            socket.set_write_timeout(Some(PATIENCE))?;
+            return Ok(Box::new(socket));
+        }
+        // `localhost` is often ::1 first, where a node does not listen by default.
+        let mut socket = Err(io::Error::other("the name has no address"));
+        for target in address.to_socket_addrs()? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&target, PATIENCE));
+        }
+        let mut socket = socket?;
+        socket.set_read_timeout(Some(patience))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_nodelay(true)?;
         let Some(authorities) = &self.tls_ca else { return Ok(Box::new(socket)) };
         let config = self.tls_config(authorities).map_err(io::Error::other)?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

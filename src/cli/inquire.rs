@@ -22,9 +22,6 @@ mod rotation;
 mod steering;
 mod watching;
 
-/// The commands as a hint for who has given none of them.
-pub const COMMANDS: &str = "use status, ring, distribution, hotkeys, watch, drain, forget, promote, reweight or rotate-key";
-
 /// The subcommands of `ringlane cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Inquiry {
@@ -74,8 +71,7 @@ pub struct Target {
     /// Client address of a node of the cluster
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
     address: String,
-    /// Ask the node's admin port instead, as where clients must log in; `distribution` and `hotkeys` need those of
-    /// all nodes, separated by commas
+    /// Ask the node's admin port instead; `distribution` and `hotkeys` need those of all nodes, separated by commas
     #[arg(long, value_name = "ADDR:PORT")]
     admin: Option<String>,
     #[command(flatten)]

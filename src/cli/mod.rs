@@ -7,9 +7,10 @@
 use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use ringlane::server::host::HostFacts;
 
 mod asking;
@@ -19,6 +20,7 @@ mod file;
 mod inquire;
 mod key_file;
 mod memcached;
+mod operate;
 pub mod resolve;
 pub mod settings;
 mod tls;
@@ -38,6 +40,8 @@ pub enum Command {
     Check(Resolution, HostFacts),
     /// Print this and exit: help or version.
     Print(String),
+    /// Exit: all has been done and printed.
+    Exit(ExitCode),
 }
 
 /// What is wrong with the command line or the file, in one sentence.
@@ -83,6 +87,13 @@ enum CliCommand {
     Cluster(inquire::Inquiry),
     /// Read a password from standard input and print its hash, for a TOML file of users.
     HashPassword,
+    #[command(flatten)]
+    Operate(operate::NodeOperation),
+    /// Print the script that completes commands and flags in a shell.
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -98,15 +109,18 @@ struct Flags {
 
 /// Reads a whole command line, program name included.
 pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, CliError> {
-    let cli = match Cli::try_parse_from(arguments) {
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
-        Err(error) => return refusal(&error),
+        Err(error) => return refusal(&error, &arguments),
     };
     let (flags, checking) = match cli.command {
         None => (cli.flags, false),
         Some(CliCommand::Serve(flags)) => (flags, false),
         Some(CliCommand::Check(flags)) => (flags, true),
         Some(CliCommand::HashPassword) => return users_file::hash_of_input().map(Command::Print),
+        Some(CliCommand::Operate(operation)) => return operation.perform().map(Command::Exit),
+        Some(CliCommand::Completions { shell }) => return Ok(Command::Print(completions(shell))),
         Some(CliCommand::Cluster(inquiry)) => {
             return inquire::inquire(inquiry).map(Command::Print);
         }
@@ -128,8 +142,28 @@ fn merged(mut flags: Flags) -> Result<(Settings, Option<String>), CliError> {
     Ok((flags.settings.or(file), note))
 }
 
+fn completions(shell: clap_complete::Shell) -> String {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "ringlane", &mut script);
+    String::from_utf8_lossy(&script).into()
+}
+
+/// The commands with which a line begins, such as `ringlane config`, and a hint at those that may follow them.
+fn commands_of(arguments: &[OsString]) -> (String, String) {
+    let all = Cli::command();
+    let (mut command, mut name) = (&all, String::from("ringlane"));
+    for word in arguments.iter().skip(1) {
+        let Some(next) = command.find_subcommand(word) else { break };
+        (command, name) = (next, format!("{name} {}", next.get_name()));
+    }
+    let names: Vec<&str> = command.get_subcommands().map(|it| it.get_name()).collect();
+    let (last, others) = names.split_last().unwrap_or((&"", &[]));
+    (name, format!("use {} or {last}", others.join(", ")))
+}
+
 /// Turns clap's report into one sentence, or into the text that was asked for.
-fn refusal(error: &clap::Error) -> Result<Command, CliError> {
+fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliError> {
+    let (command, choices) = commands_of(arguments);
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
         Some(ContextValue::Strings(texts)) => texts.join(", "),
@@ -147,7 +181,7 @@ fn refusal(error: &clap::Error) -> Result<Command, CliError> {
             None if flag.starts_with('-') => {
                 let similar = text(ContextKind::SuggestedArg);
                 let fix = match similar.as_str() {
-                    "" => "`ringlane --help` lists the flags".into(),
+                    "" => format!("`{command} --help` lists the flags"),
                     similar => format!("did you mean {similar}?"),
                 };
                 let below_zero = flag[1..].starts_with(|c: char| c.is_ascii_digit());
@@ -157,28 +191,26 @@ fn refusal(error: &clap::Error) -> Result<Command, CliError> {
                 }
             }
             None => format!(
-                "{} is neither a flag nor a command: `ringlane --help` lists both",
+                "{} is neither a flag nor a command: `{command} --help` lists both",
                 values::printable(&argument)
             ),
         },
         ErrorKind::InvalidSubcommand => {
-            let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
-            let fix = match usage.contains("ringlane cluster") {
-                true => inquire::COMMANDS,
-                false => "use serve (the default), check, cluster or hash-password",
-            };
-            let command = values::printable(&text(ContextKind::InvalidSubcommand));
-            format!("there is no command {command}: {fix}")
+            let unknown = values::printable(&text(ContextKind::InvalidSubcommand));
+            format!("there is no command {unknown}: {choices}")
         }
-        // Only `cluster` has commands that must be given, and they have arguments that must.
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            format!("`ringlane cluster` needs a command: {}", inquire::COMMANDS)
+            format!("`{command}` needs a command: {choices}")
         }
         ErrorKind::MissingRequiredArgument => {
-            format!("{argument} is missing: `ringlane cluster --help` shows the usage")
+            format!("{argument} is missing: `{command} --help` shows the usage")
         }
         ErrorKind::InvalidValue if value.is_empty() => {
-            format!("{flag} needs a value: `ringlane --help` shows which")
+            format!("{flag} needs a value: `{command} --help` shows which")
+        }
+        ErrorKind::InvalidValue if text(ContextKind::ValidValue) != "true, false" => {
+            let known = text(ContextKind::ValidValue);
+            format!("{} is not known: use one of {known}", values::printable(&value))
         }
         ErrorKind::ValueValidation | ErrorKind::InvalidValue => {
             let reason = std::error::Error::source(error)
@@ -187,7 +219,7 @@ fn refusal(error: &clap::Error) -> Result<Command, CliError> {
                 });
             values::complaint(flag, &value, &reason)
         }
-        ErrorKind::ArgumentConflict => {
+        ErrorKind::ArgumentConflict if command == "ringlane" => {
             "flags follow the command: write `ringlane check --memory 1GiB`".into()
         }
         ErrorKind::InvalidUtf8 => "an argument is not valid UTF-8: encode it as UTF-8".into(),
@@ -201,16 +233,15 @@ mod tests {
 
     fn parse(line: &str) -> Result<Settings, CliError> {
         let words = std::iter::once("ringlane").chain(line.split_whitespace());
-        match Cli::try_parse_from(words) {
+        let words: Vec<OsString> = words.map(OsString::from).collect();
+        match Cli::try_parse_from(&words) {
             Ok(cli) => merged(match cli.command {
                 Some(CliCommand::Serve(flags) | CliCommand::Check(flags)) => flags,
                 None => cli.flags,
-                Some(CliCommand::Cluster(_) | CliCommand::HashPassword) => {
-                    panic!("a query has no settings")
-                }
+                Some(_) => panic!("a query has no settings"),
             })
             .map(|(settings, _)| settings),
-            Err(error) => Err(refusal(&error).expect_err("a refusal")),
+            Err(error) => Err(refusal(&error, &words).expect_err("a refusal")),
         }
     }
 
@@ -222,7 +253,6 @@ mod tests {
 
     #[test]
     fn the_definition_is_consistent() {
-        use clap::CommandFactory;
         Cli::command().debug_assert();
     }
 
@@ -293,7 +323,11 @@ mod tests {
         assert!(complaint("start").contains("start"));
         assert!(complaint("-m").contains("--memory needs a value"));
         assert!(complaint("-m 64 check").contains("follow the command"));
-        assert!(complaint("stop").contains("check, cluster or"));
+        assert!(complaint("stop").contains("use serve, check, cluster, "));
+        assert!(complaint("config").contains("`ringlane config` needs a command: use get or set"));
+        assert!(complaint("get").contains("<KEY> is missing: `ringlane get --help`"));
+        assert!(complaint("completions csh").contains("csh is not known: use one of bash, "));
+        assert!(complaint("stats --admin a:1 --address a:2").contains("cannot be used with"));
         assert!(complaint("cluster").contains("use status, ring, "));
         assert!(complaint("cluster sttus").contains("no command sttus: use status, ring, "));
         assert!(complaint("cluster ring").contains("<KEY>... is missing"));

@@ -42,11 +42,23 @@ impl Server {
         Self::start_by(&[], flags, Stdio::inherit)
     }
 
+    /// The same for one whose clients must log in, and whose connections are therefore not counted.
+    pub fn start_guarded(flags: &[&str]) -> Self {
+        let started =
+            (0..5).find_map(|_| Self::try_start(&[], flags, free_port(), Stdio::inherit()));
+        let server = started.unwrap_or_else(|| panic!("the server does not start with {flags:?}"));
+        // It listens before it reads its files. Once it answers, it has.
+        server.connect().ask("version");
+        server
+    }
+
     /// The same by a command that executes it, and with its log somewhere.
     pub fn start_by(prefix: &[&str], flags: &[&str], log: impl Fn() -> Stdio) -> Self {
         // Between the look-up of a free port and its use another process may take it.
         for _ in 0..5 {
             if let Some(server) = Self::try_start(prefix, flags, free_port(), log()) {
+                // The probe of its port must not be counted by a test that counts connections.
+                server.wait_for("the probe to be gone", |s| s.stat("curr_connections") == 1);
                 return server;
             }
         }
@@ -69,8 +81,6 @@ impl Server {
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
             if TcpStream::connect(server.address()).is_ok() {
-                // The probe above must not be counted by a test that counts connections.
-                server.wait_for("the probe to be gone", |s| s.stat("curr_connections") == 1);
                 return Some(server);
             }
             if server.child.try_wait().expect("a child can be waited for").is_some() {

@@ -1,0 +1,166 @@
+//! The commands that look at one running node, its items and its settings (`docs/command-line.md`).
+//!
+//! Each prints for people, or with `--json` for scripts, and the same through a client port and the admin port. What
+//! strangers have chosen, such as keys, never reaches a terminal as control characters.
+
+use std::io::{self, ErrorKind, Write};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde_json::Value;
+
+use super::CliError;
+use super::asking::{Asker, Port};
+use super::dialling::Dialling;
+use table::Table;
+
+mod configuring;
+mod figures;
+mod items;
+mod monitor;
+mod reports;
+mod table;
+mod top;
+mod units;
+
+/// What may be asked of a node.
+#[derive(Debug, Subcommand)]
+pub enum NodeOperation {
+    /// Show what a running node does, again and again, in the whole terminal.
+    Top(top::TopArguments),
+    /// Print statistics of a running node.
+    Stats {
+        /// Such as settings, items, slabs, conns, cores, commands, latency or cluster
+        #[arg(default_value = "general")]
+        topic: String,
+        #[command(flatten)]
+        node: NodeArguments,
+    },
+    /// Print the latest calls that took long, and where their time went.
+    Slowlog(NodeArguments),
+    /// Print what clients do, as it happens, until interrupted.
+    Monitor(monitor::MonitorArguments),
+    /// Print the largest keys of a node.
+    Bigkeys(NodeArguments),
+    /// Print the keys that clients of a node ask for very often.
+    Hotkeys(NodeArguments),
+    /// Print the value of a key; exit code 2 if there is none.
+    Get(items::KeyArguments),
+    /// Store a value under a key.
+    Set(items::SetArguments),
+    /// Delete a key; exit code 2 if there was none.
+    Delete(items::KeyArguments),
+    /// Print the seconds until a key expires; exit code 2 if there is none.
+    Ttl(items::KeyArguments),
+    /// List the keys that a node holds.
+    Keys(items::ListArguments),
+    /// Show or change the settings of a running node.
+    #[command(subcommand)]
+    Config(configuring::ConfigOperation),
+}
+
+/// Which node to ask, and the output format.
+#[derive(Args, Debug)]
+pub struct NodeArguments {
+    /// Client address of the node, or the path of its unix socket
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
+    address: String,
+    /// Ask the node's admin port instead
+    #[arg(long, value_name = "ADDR:PORT", conflicts_with = "address")]
+    admin: Option<String>,
+    #[command(flatten)]
+    dialling: Dialling,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl NodeArguments {
+    fn port(&self) -> Port<'_> {
+        match &self.admin {
+            Some(admin) => Port::Admin(admin, &self.dialling),
+            None => Port::Client(&self.address, &self.dialling),
+        }
+    }
+
+    fn asker(&self) -> Asker<'_> {
+        Asker::new(self.port(), 0)
+    }
+
+    /// Refuses the admin port for a `command` that it has no page for.
+    fn require_client_port(&self, command: &str) -> Result<(), CliError> {
+        let refusal = format!("the admin port has no {command}: give a client port as --address");
+        self.admin.is_none().then_some(()).ok_or(CliError(refusal))
+    }
+
+    /// Prints one line: the one of the two that is wanted.
+    fn print(&self, json: &Value, text: &str) -> Outcome {
+        let line = if self.json { format!("{json}\n") } else { format!("{text}\n") };
+        print(line.as_bytes())
+    }
+
+    fn print_table(&self, table: Table) -> Outcome {
+        let text = table.lines().join("\n");
+        self.print(&table.rows.into(), &text)
+    }
+}
+
+/// Why a command ends early.
+#[derive(Debug)]
+enum Stop {
+    Failed(CliError),
+    /// The key does not exist, which scripts must be able to tell from a failure.
+    NoSuchKey,
+    /// Nobody reads the output any more, as after `| head`.
+    Unread,
+}
+
+impl From<CliError> for Stop {
+    fn from(error: CliError) -> Self {
+        Stop::Failed(error)
+    }
+}
+
+type Outcome = Result<(), Stop>;
+
+impl NodeOperation {
+    /// Asks the node and prints what it says.
+    pub fn perform(self) -> Result<ExitCode, CliError> {
+        let table = |node: NodeArguments, report: reports::Report| {
+            node.print_table(report(&mut node.asker())?)
+        };
+        let outcome = match self {
+            NodeOperation::Top(arguments) => top::run(arguments),
+            NodeOperation::Stats { topic, node } => figures::print(&node, &topic),
+            NodeOperation::Slowlog(node) => table(node, reports::slow_log),
+            NodeOperation::Monitor(arguments) => monitor::run(&arguments),
+            NodeOperation::Bigkeys(node) => table(node, reports::big_keys),
+            NodeOperation::Hotkeys(node) => table(node, reports::hot_keys),
+            NodeOperation::Get(arguments) => items::get(&arguments),
+            NodeOperation::Set(arguments) => items::set(arguments),
+            NodeOperation::Delete(arguments) => items::delete(&arguments),
+            NodeOperation::Ttl(arguments) => items::ttl(&arguments),
+            NodeOperation::Keys(arguments) => items::list(&arguments),
+            NodeOperation::Config(operation) => operation.perform(),
+        };
+        match outcome {
+            Ok(()) | Err(Stop::Unread) => Ok(ExitCode::SUCCESS),
+            Err(Stop::NoSuchKey) => Ok(ExitCode::from(2)),
+            Err(Stop::Failed(error)) => Err(error),
+        }
+    }
+}
+
+/// Reads the value of `--count`.
+fn count(text: &str) -> Result<usize, &'static str> {
+    text.parse().ok().filter(|count| *count > 0).ok_or("is not a count: use a number from 1")
+}
+
+/// Writes to standard output at once.
+fn print(bytes: &[u8]) -> Outcome {
+    let mut out = io::stdout().lock();
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
+        ErrorKind::BrokenPipe => Stop::Unread,
+        _ => CliError(format!("cannot write the output: {error}")).into(),
+    })
+}
