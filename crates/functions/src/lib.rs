@@ -41,6 +41,8 @@ pub struct Item<'s> {
     pub flags: u32,
     /// When it expires.
     pub deadline: Deadline,
+    /// How often it was used lately, if the eviction policy goes by that.
+    pub frequency: Option<u32>,
 }
 
 /// What becomes of the item.

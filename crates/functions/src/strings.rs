@@ -258,12 +258,13 @@ pub(super) fn object(
         }
         None => answer.null(),
         Some(_) if asked.eq_ignore_ascii_case(b"REFCOUNT") => answer.integer(1),
-        Some(_) if asked.eq_ignore_ascii_case(b"FREQ") => {
-            return Err(
+        Some(item) if asked.eq_ignore_ascii_case(b"FREQ") => {
+            let frequency = item.frequency.ok_or(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. \
                         Please note that when switching between policies at runtime LRU and LFU data \
                         will take some time to adjust.",
-            );
+            )?;
+            answer.integer(frequency.into());
         }
         Some(item) if item.value_type != ValueType::String => {
             answer.bytes(collection_encoding(item));

@@ -21,6 +21,7 @@ fn ran(
         value: Value::Whole(value.as_bytes()),
         flags: 5,
         deadline,
+        frequency: None,
     });
     let mut scratch = Scratch::default();
     let change = run(&call, item.as_ref(), &CONTEXT, &mut scratch);
@@ -276,7 +277,8 @@ fn bits_are_counted_and_found_as_redis_does() {
 #[test]
 fn the_first_zero_of_a_value_full_of_ones_is_behind_it_unless_an_end_is_given() {
     let value = Value::Whole(&[0xff; 3]);
-    let item = Item { value_type: ValueType::String, value, flags: 0, deadline: NEVER };
+    let item =
+        Item { value_type: ValueType::String, value, flags: 0, deadline: NEVER, frequency: None };
     for (arguments, expected) in [("0", ":24\r\n"), ("0 0 -1", ":-1\r\n"), ("0 5", ":-1\r\n")] {
         let mut list = Vec::new();
         arguments.split(' ').for_each(|word| Arguments::push(&mut list, word.as_bytes()));
@@ -308,6 +310,7 @@ fn what_is_created_without_a_ttl_gets_the_default_one_and_what_is_there_keeps_it
         value: Value::Whole(b"1"),
         flags: 5,
         deadline: NEVER,
+        frequency: None,
     };
     for (function, arguments) in [
         (Function::IncrBy, &["1"][..]),

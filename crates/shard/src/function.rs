@@ -72,6 +72,7 @@ impl Shard {
             value: self.value_of(&head),
             flags: head.flags(self.slab.memory()),
             deadline: self.deadline_of(&head),
+            frequency: self.policy.frequency(head.accessed, now),
         });
         let value_bytes_max = (self.item_bytes_max as usize).saturating_sub(request.key.len() + 64);
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
@@ -84,7 +85,9 @@ impl Shard {
         let new = new_value(call, &scratch);
         let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
         self.work = self.work.wrapping_add(work as u32);
+        // Asking for the type of a value, or how often it was used, is no use of it.
         if let Some((_, head)) = &found
+            && call.function != Function::Object
             && !matches!(change, Change::Replace { .. } | Change::Remove)
         {
             self.use_item(head, now);

@@ -408,6 +408,7 @@ impl Model {
             value: Value::Whole(&old.value),
             flags: old.flags,
             deadline: old.deadline,
+            frequency: None,
         });
         let value_bytes_max = (self.item_bytes_max as usize).saturating_sub(key.len() + 64);
         let mut scratch = Scratch::default();

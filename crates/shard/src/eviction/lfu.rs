@@ -33,6 +33,13 @@ const fn rises() -> [u32; FREQUENCY_MASK as usize + 1] {
     chances
 }
 
+/// What is left now of the level in an access time.
+#[inline]
+pub(super) fn level(accessed: u32, now: Instant) -> u32 {
+    let periods = (item::stamp(now) >> PERIOD_BITS).wrapping_sub(accessed >> PERIOD_BITS);
+    frequency::of(accessed).saturating_sub(periods & (u32::MAX >> PERIOD_BITS))
+}
+
 /// The order in which levels run down.
 pub(crate) struct LevelRunsDown;
 
@@ -65,9 +72,7 @@ impl Lfu {
 
     /// The access time after a use of an item.
     pub(super) fn used(&mut self, accessed: u32, now: Instant) -> u32 {
-        let periods = (item::stamp(now) >> PERIOD_BITS).wrapping_sub(accessed >> PERIOD_BITS);
-        let periods = periods & (u32::MAX >> PERIOD_BITS);
-        let level = frequency::of(accessed).saturating_sub(periods);
+        let level = level(accessed, now);
         let rises = self.random.next() < RISES[level as usize];
         frequency::with(now, level + u32::from(rises))
     }

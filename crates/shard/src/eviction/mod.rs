@@ -124,6 +124,15 @@ impl Policy {
         }
     }
 
+    /// How often an item was used lately, on the policy's own scale; `None` if it does not go by that.
+    pub(super) fn frequency(&self, accessed: u32, now: Instant) -> Option<u32> {
+        match self {
+            Policy::Lfu(_) => Some(lfu::level(accessed, now)),
+            Policy::S3Fifo(_) => Some(accessed & s3fifo::DEGREE_MAX),
+            _ => None,
+        }
+    }
+
     /// The how many-th read from now is the next one for which [`Policy::read`] has to be called.
     /// For those before [`frequency::count`] is enough.
     pub(super) fn reads_until_learned(&mut self) -> u32 {

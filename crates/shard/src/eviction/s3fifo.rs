@@ -28,7 +28,7 @@ use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
 /// The frequency, in the lowest bits.
-const DEGREE_MAX: u32 = 3;
+pub(super) const DEGREE_MAX: u32 = 3;
 /// The item belongs to the main part.
 const MAIN: u32 = 4;
 /// Small's target share: one in this many of a class's items.

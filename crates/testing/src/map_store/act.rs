@@ -217,6 +217,7 @@ impl Act<'_> {
             value: live.value,
             flags: live.flags,
             deadline: live.deadline,
+            frequency: None,
         });
         let context = CallContext { now: self.now, value_bytes_max: usize::MAX, default_ttl: None };
         let mut scratch = Scratch::default();
