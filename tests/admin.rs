@@ -5,6 +5,8 @@ mod authority;
 #[path = "admin/latency.rs"]
 mod latency;
 mod live;
+#[path = "admin/memory.rs"]
+mod memory;
 #[path = "admin/monitoring.rs"]
 mod monitoring;
 #[path = "admin/pages.rs"]

@@ -51,7 +51,13 @@ fn difference(command: RespCommand) -> &'static str {
         Expire | PExpire | ExpireAt | PExpireAt => {
             "At a whole second if that is more than 20 days ahead, and after 68 years at most."
         }
-        ObjectFreq => "Always refused: how often a value was used is not counted for clients.",
+        ObjectFreq => {
+            "0 to 31 with `--eviction lfu`, logarithmic and fading; 0 to 3 with `s3fifo`; else refused."
+        }
+        MemoryStats => {
+            "Only the names that mean something here; `stats memory` has more. In `@admin`."
+        }
+        MemoryDoctor => "Its own [findings](operating.md#memory). In `@admin`.",
         MemoryUsage => "What the item takes here; there is nothing to sample.",
         DbSize => "In a cluster it counts what this node keeps, copies included.",
         Keys => {

@@ -44,11 +44,13 @@ mod meanings;
 mod reports;
 mod steering;
 mod stream;
+mod survey;
 
 use keys::KeyPage;
 use login::Visitor;
 use reports::{JsonPage, json_response};
 use stream::AdminStream;
+use survey::SurveyPage;
 
 /// Maximum concurrent connections. A further one replaces the one that has been idle or slow for
 /// longest, so that held connections cannot lock out a health check.
@@ -214,7 +216,7 @@ impl Admin {
             return self.steer(request, &command, visitor).await;
         }
         let Some(page) = Page::at(request.path()) else {
-            let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /stats or /stats/TOPIC";
+            let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /memory, /bigkeys, /rates, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
         };
         self.page(page, request, visitor).await.unwrap_or_else(|refusal| refusal)
@@ -238,6 +240,7 @@ impl Admin {
                 self.with_snapshot(page.needs(), |snapshot| page.show(snapshot)).await
             }
             Page::Json(page) => self.report(page, request, user().await?.as_deref()).await,
+            Page::Survey(page) => self.survey(page, user().await?.as_deref()).await,
             Page::Keys(page) => {
                 keys::check_sender(request)?;
                 self.browse(page, request, user().await?.as_deref()).await
@@ -311,6 +314,7 @@ enum Page {
     Flush,
     Stats(StatsPage),
     Json(JsonPage),
+    Survey(SurveyPage),
     Keys(KeyPage),
 }
 
@@ -324,6 +328,7 @@ impl Page {
             _ => (console::File::at(path).map(Page::Console))
                 .or(StatsPage::at(path).map(Page::Stats))
                 .or(JsonPage::at(path).map(Page::Json))
+                .or(SurveyPage::at(path).map(Page::Survey))
                 .or(KeyPage::at(path).map(Page::Keys)),
         }
     }

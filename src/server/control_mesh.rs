@@ -16,7 +16,9 @@ use super::core_message::{ClientsQuery, CoreEvent, CoreMessage, CoreQuery, CoreR
 use super::mesh::MessageLane;
 use super::node::Node;
 use crate::stats::{ConnectionStats, CoreStats};
+use ringlane_engine::{PrefixCounters, Survey};
 use ringlane_protocol::resp::ClientAction;
+use ringlane_types::time::Instant;
 
 /// Longest wait for the statistics of all cores.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,6 +47,10 @@ pub(super) enum StatsRequest {
     Connections,
     /// Those of each core, and what CLIENT LIST says of about [`CLIENTS_MAX`] connections.
     Clients,
+    /// Only the survey of each core's keys, first asked for at this time, or a further slice of it.
+    Survey(Instant),
+    /// Only each core's requests by prefix.
+    Prefixes,
 }
 
 /// The statistics of a core.
@@ -56,6 +62,10 @@ pub(super) struct CoreReport {
     pub connections: Vec<ConnectionStats>,
     /// A line for each of its first clients, if requested.
     pub clients: Vec<String>,
+    /// The survey of its keys, if requested and ended.
+    pub survey: Option<Arc<Survey>>,
+    /// Its requests by prefix, if requested.
+    pub prefixes: PrefixCounters,
 }
 
 /// Statistics on their way.
@@ -147,7 +157,11 @@ impl ControlMesh {
     /// The first core that does not reply in time.
     pub(super) async fn collect(&self, request: StatsRequest) -> Result<Vec<CoreReport>, usize> {
         let _turn = self.collecting.acquire_permit(1).await.expect("it is never closed");
-        let mut queries = vec![CoreQuery::Stats];
+        let mut queries = vec![match request {
+            StatsRequest::Survey(asked) => CoreQuery::Survey(asked),
+            StatsRequest::Prefixes => CoreQuery::Prefixes,
+            _ => CoreQuery::Stats,
+        }];
         if request == StatsRequest::Connections {
             queries.push(CoreQuery::Connections { from: 0 });
         }
@@ -189,6 +203,8 @@ impl ControlMesh {
         let report = &mut collection.reports[core];
         match reply {
             CoreReply::Stats(stats) => report.stats = stats,
+            CoreReply::Survey(survey) => report.survey = survey,
+            CoreReply::Prefixes(prefixes) => report.prefixes = *prefixes,
             CoreReply::Connections { connections, next } => {
                 report.connections.extend(connections);
                 if let Some(from) = next {

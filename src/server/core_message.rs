@@ -17,7 +17,7 @@ use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_engine::{CensusAsker, PrefixCounters, Transaction};
+use ringlane_engine::{CensusAsker, PrefixCounters, Survey, Transaction};
 use ringlane_protocol::admin_command::Classes;
 use ringlane_protocol::resp::{ClientAction, ClientFilter};
 use ringlane_protocol::text::Dump;
@@ -180,6 +180,8 @@ pub enum CoreQuery {
     },
     /// Its counters by key prefix.
     Prefixes,
+    /// The survey of its keys, for somebody who first asked at this time.
+    Survey(Instant),
     /// Start or stop counting by prefix.
     CountPrefixes(bool),
     /// Set its counters to zero.
@@ -334,6 +336,8 @@ pub enum CoreReply {
     Done,
     /// Its statistics.
     Stats(Box<CoreStats>),
+    /// The survey of its keys; `None` if its walk has gone a slice further, and it is to be asked again.
+    Survey(Option<Arc<Survey>>),
     /// Some of its connections, and the slot to continue from unless those were all.
     Connections {
         /// The connections.

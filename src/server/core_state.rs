@@ -26,8 +26,10 @@ use super::poll_policy::PollPolicy;
 use super::sampler::Sampler;
 use super::transport::Transport;
 use crate::latency::{HandOver, Stopwatch};
+use crate::stats::rates::OutcomeHistory;
 use crate::stats::{ConnectionCounters, ConnectionStats};
-use ringlane_engine::{Engine, Outbox, Progress, Session, Stop};
+use ringlane_engine::{Engine, Outbox, Progress, Session, Stop, Surveyor};
+use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::{Context, Limits};
 use ringlane_pubsub::ChangedKeys;
 use ringlane_types::time::Instant;
@@ -122,6 +124,12 @@ pub(super) struct CoreState {
     /// Answers of a command for tests.
     #[cfg(test)]
     later: commands::later::Later,
+    /// Finds the largest keys when it is asked.
+    survey: Surveyor,
+    /// The outcomes of commands in the last minutes.
+    history: OutcomeHistory,
+    /// Failures among the answers of other nodes, until they are counted.
+    late_failures: Vec<Failure>,
     /// Measures some of the commands.
     sampler: Sampler,
     /// Times all calls, from their arrival until their answers leave.
@@ -189,6 +197,9 @@ impl CoreState {
             watching: Watching::default(),
             #[cfg(test)]
             later: Default::default(),
+            survey: Surveyor::default(),
+            history: OutcomeHistory::new(now.as_secs()),
+            late_failures: Vec::new(),
             sampler: Sampler::default(),
             stopwatch: Stopwatch::default(),
             hand_over: None,

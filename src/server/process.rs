@@ -4,7 +4,7 @@
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
-use crate::stats::ProcessStats;
+use crate::stats::{ProcessStats, Resident};
 
 /// The process's statistics.
 pub(super) fn stats(uptime: Duration) -> ProcessStats {
@@ -22,7 +22,20 @@ pub(super) fn stats(uptime: Duration) -> ProcessStats {
         uptime,
         user: span(usage.ru_utime),
         system: span(usage.ru_stime),
+        resident: resident(),
     }
+}
+
+/// The kernel answers from counters, without a look at the pages. `None` without `/proc` or a free descriptor.
+fn resident() -> Option<Resident> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let bytes = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+        Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+    };
+    let (peak_bytes, swapped_bytes) = (bytes("VmHWM:"), bytes("VmSwap:").unwrap_or(0));
+    let bytes = bytes("VmRSS:")?;
+    Some(Resident { bytes, peak_bytes: peak_bytes.unwrap_or(bytes), swapped_bytes })
 }
 
 /// Asks the kernel to write no core dump of this process, which would hold its secrets.

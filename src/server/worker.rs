@@ -322,6 +322,7 @@ impl Worker {
         self.core.find_ended_waits();
         self.core.close_strangers();
         self.core.count_admin_refusals();
+        self.core.note_outcomes();
         self.core.answer_reloads();
         self.core.close_stalled();
         let core = &mut self.core;

@@ -116,6 +116,15 @@ fn memory(snapshot: &Snapshot<'_>, text: &mut String) {
         maxmemory = snapshot.memory_bytes(),
         maxmemory_human = Human(snapshot.memory_bytes()),
         maxmemory_policy = eviction_name(snapshot.config.eviction),
+        used_memory_dataset = snapshot.sum(|core| core.gauges.item_bytes),
+        used_memory_overhead = snapshot.sum(|core| core.gauges.index_bytes),
+    }
+    if let Some(resident) = snapshot.process.resident {
+        lines! { text:
+            used_memory_rss = resident.bytes,
+            used_memory_rss_human = Human(resident.bytes),
+            mem_fragmentation_ratio = format!("{:.2}", resident.bytes as f64 / used.max(1) as f64),
+        }
     }
 }
 

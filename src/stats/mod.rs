@@ -17,7 +17,7 @@ use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_pubsub::MessageCounters;
 use ringlane_shard::counters::Counters;
-use ringlane_shard::{ClassStats, Gauges};
+use ringlane_shard::{ClassStats, Gauges, UsageByType};
 use ringlane_types::counters;
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
@@ -35,12 +35,16 @@ pub mod health;
 mod hot_keys;
 pub mod info;
 pub mod json;
+pub mod keyspace;
 mod kind;
 pub mod latency;
+pub mod memory;
 pub mod prometheus;
+pub mod rates;
 mod settings;
 pub mod slot_map;
 pub mod slow_log;
+pub mod tree;
 
 pub use cluster::{ClusterView, GossipBytes, RingNodeView};
 pub use cluster_figures::{CoreClusterStats, LinkCounters};
@@ -122,6 +126,10 @@ pub struct CoreStats {
     pub tracked_keys: u64,
     /// Current state of its shard.
     pub gauges: Gauges,
+    /// Its items of each type.
+    pub types: UsageByType,
+    /// How its commands have ended lately.
+    pub recent: rates::RecentOutcomes,
     /// Live items of each of its databases.
     pub database_items: [u64; Database::COUNT_MAX],
     /// Its slab classes, at least those with pages.
@@ -171,6 +179,19 @@ pub struct ProcessStats {
     pub user: Duration,
     /// CPU time in the kernel.
     pub system: Duration,
+    /// Its memory, if the kernel tells.
+    pub resident: Option<Resident>,
+}
+
+/// The memory of the process as the kernel counts it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Resident {
+    /// In RAM.
+    pub bytes: u64,
+    /// The most that ever was.
+    pub peak_bytes: u64,
+    /// In swap.
+    pub swapped_bytes: u64,
 }
 
 /// All statistics at one moment.
@@ -259,6 +280,12 @@ pub enum Topic {
     Cluster,
     /// `hotkeys`: keys that clients of this node ask for very often.
     HotKeys,
+    /// `memory`: where it is, and what is wrong with it.
+    Memory,
+    /// `rates`: hit ratio and errors, lately.
+    Rates,
+    /// `bigkeys`, `prefixes`: rendered from a walk over the keys, not from a snapshot.
+    Keys(keyspace::KeysTopic),
     /// `reset`: nothing to render; resets counters to zero.
     Reset,
     /// `detail on`, `detail off`: nothing to render; counting by prefix starts or stops.
@@ -286,6 +313,8 @@ impl Topic {
             b"slowlog" => Topic::SlowLog,
             b"cluster" => Topic::Cluster,
             b"hotkeys" => Topic::HotKeys,
+            b"memory" => Topic::Memory,
+            b"rates" => Topic::Rates,
             b"reset" => Topic::Reset,
             b"detail" => match words.next() {
                 Some(b"on") => Topic::Detail(true),
@@ -293,13 +322,20 @@ impl Topic {
                 Some(b"dump") => Topic::DetailDump,
                 _ => Topic::DetailUsage,
             },
-            _ => return None,
+            _ => Topic::Keys(keyspace::KeysTopic::named(word)?),
         })
     }
 
-    /// Whether it renders anything, rather than being a command.
+    /// Whether it renders anything of a snapshot.
     pub fn is_shown(self) -> bool {
-        !matches!(self, Topic::Reset | Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage)
+        !matches!(
+            self,
+            Topic::Keys(_)
+                | Topic::Reset
+                | Topic::Detail(_)
+                | Topic::DetailDump
+                | Topic::DetailUsage
+        )
     }
 }
 
@@ -321,7 +357,13 @@ pub fn render(topic: Topic, snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         Topic::SlowLog => slow_log::render(snapshot, emit),
         Topic::Cluster => cluster::render(snapshot, emit),
         Topic::HotKeys => hot_keys::render(snapshot, emit),
-        Topic::Reset | Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage => {}
+        Topic::Memory => tree::render(&memory::report(snapshot), emit),
+        Topic::Rates => tree::render(&rates::report(snapshot), emit),
+        Topic::Keys(_)
+        | Topic::Reset
+        | Topic::Detail(_)
+        | Topic::DetailDump
+        | Topic::DetailUsage => {}
     }
 }
 

@@ -16,6 +16,7 @@ use ringlane_types::key::Database;
 
 mod cluster;
 mod latency;
+mod usage;
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -27,6 +28,7 @@ pub fn render(snapshot: &Snapshot<'_>) -> String {
     totals(snapshot, &mut page);
     per_command(snapshot, &mut page);
     latency::render(snapshot, &mut page);
+    usage::render(snapshot, &mut page);
     per_core(snapshot, &mut page);
     per_class(snapshot, &mut page);
     cluster::render(snapshot, &mut page);

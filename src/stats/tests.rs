@@ -45,7 +45,10 @@ fn pairs(topic: Topic, change: impl FnOnce(&mut Vec<CoreStats>)) -> Vec<(String,
 }
 
 /// Shows `look` a snapshot of two cores as `change` left them.
-fn with_snapshot(change: impl FnOnce(&mut Vec<CoreStats>), look: impl FnOnce(&Snapshot<'_>)) {
+pub(super) fn with_snapshot(
+    change: impl FnOnce(&mut Vec<CoreStats>),
+    look: impl FnOnce(&Snapshot<'_>),
+) {
     let mut cores = vec![CoreStats::default(), CoreStats::default()];
     change(&mut cores);
     let process = ProcessStats {

@@ -86,6 +86,13 @@ def walks(client):
     client.flushall()
 
 
+def memory(client):
+    stats = client.memory_stats()
+    assert stats["dataset.bytes"] > 0 and stats["db.0"]["overhead.hashtable.main"] > 0, stats
+    assert float(stats["fragmentation"]) > 1 and client.info("memory")["used_memory_rss"] > 0
+    assert "of the limit of" in str(client.execute_command("MEMORY DOCTOR"))
+
+
 def statistics(client):
     """Each call is counted once, on whatever core its key is."""
 
@@ -249,6 +256,7 @@ def main():
             walks(client)
             statistics(client)
             monitored(client)
+            memory(client)
             connections(client, running)
             beside_memcached(client, running)
             assert client.info()["redis_version"] and client.dbsize() > 0

@@ -3,6 +3,26 @@
 use super::*;
 
 #[test]
+fn big_keys_and_prefixes_are_for_who_may_read_all_keys() {
+    let admin = format!("127.0.0.1:{}", free_port());
+    let Some(scene) = Scene::start(&["--admin", &admin]) else { return };
+    for (rules, may) in [("~own*", false), ("%R~* db=0", false), ("%R~*", true)] {
+        let rules = format!("ACL SETUSER watcher reset on >secret +stats {rules}");
+        assert_eq!(scene.redis("root", &rules), "+OK");
+        for topic in ["bigkeys", "prefixes"] {
+            let lines = scene.text("watcher", &format!("stats  {topic} x\r\n"));
+            assert_eq!(lines.starts_with("STAT"), may, "{rules}: {lines}");
+            let mut stream = TcpStream::connect(&admin).expect("it listens");
+            let request =
+                format!("GET /{topic} HTTP/1.0\r\nAuthorization: Bearer watcher:secret\r\n\r\n");
+            stream.write_all(request.as_bytes()).expect("it reads");
+            let answer = std::io::read_to_string(stream).expect("an answer");
+            assert_eq!(&answer[9..12], if may { "200" } else { "403" }, "{rules}");
+        }
+    }
+}
+
+#[test]
 fn pages_and_commands_need_a_user_with_their_right() {
     let admin = format!("127.0.0.1:{}", free_port());
     let Some([scene, _other]) = Scene::cluster(&["--admin", &admin]) else { return };

@@ -48,6 +48,7 @@ fn largest(command: MemcachedCommand) -> &'static [(usize, &'static str)] {
             (FEW, "stats"),
             (FEW, "stats items; stats slabs; stats sizes; stats conns; stats cores"),
             (FEW, "stats settings; stats commands"),
+            (FEW, "stats memory; stats rates; stats bigkeys; stats prefixes"),
             (1, "stats {names}"),
         ],
         FlushAll => &[(FLOOD, "flush_all 1000"), (FEW, "flush_all")],

@@ -221,6 +221,8 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         ObjectIdleTime => &[(FLOOD, "OBJECT IDLETIME long"), (LONG, "OBJECT IDLETIME {key}")],
         ObjectRefCount => &[(FLOOD, "OBJECT REFCOUNT long"), (LONG, "OBJECT REFCOUNT {key}")],
         MemoryUsage => &[(FLOOD, "MEMORY USAGE long"), (LONG, "MEMORY USAGE {key} SAMPLES 9999")],
+        MemoryStats => &[(FLOOD, "MEMORY STATS")],
+        MemoryDoctor => &[(FLOOD, "MEMORY DOCTOR")],
         Memory => &[(LONG, "MEMORY {key}")],
         PubSub => &[(LONG, "PUBSUB {key}")],
         Client => &[(LONG, "CLIENT {key}")],

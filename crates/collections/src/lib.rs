@@ -97,6 +97,11 @@ impl Collection {
         self.elements.packed()
     }
 
+    /// Number of the elements of the packed form with which `packed` begins.
+    pub fn packed_count(packed: &[u8]) -> usize {
+        u16::from_le_bytes([packed[0], packed[1]]).into()
+    }
+
     /// Whether it has no blocks.
     pub fn is_packed(&self) -> bool {
         self.elements.is_packed()

@@ -171,6 +171,12 @@ impl Engine {
     }
 }
 
+/// Whether `stats` with this argument shows what a walk over the keys has found.
+fn names_keys(argument: &[u8]) -> bool {
+    let topic = argument.split(|&byte| byte == b' ').find(|word| !word.is_empty());
+    matches!(topic, Some(b"bigkeys" | b"prefixes"))
+}
+
 fn check_admin(
     rights: &Rights,
     command: &AdminCommand<'_>,
@@ -185,6 +191,10 @@ fn check_admin(
         AdminCommand::Watch { .. } => all_keys(Databases::ALL, KeyUse::Read),
         AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } => {
             all_keys(Databases::FIRST, KeyUse::Read)
+        }
+        // Of a small cache they name every key.
+        AdminCommand::Stats { argument } if names_keys(argument) => {
+            all_keys(Databases::ALL, KeyUse::Read)
         }
         _ => Ok(()),
     };

@@ -58,6 +58,7 @@ mod quantum;
 mod serve;
 pub mod store;
 mod streaming;
+mod survey;
 mod timing;
 mod tracking;
 mod traffic;
@@ -74,11 +75,12 @@ pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 pub use output::BoundedOutput;
 pub use perform::Outcome;
 use perform::{CLUSTERED, STANDALONE};
-pub use prefixes::{PREFIX_DELIMITER, PREFIXES_MAX, PrefixCounters};
+pub use prefixes::{PREFIX_DELIMITER, PREFIXES_MAX, PrefixCounters, PrefixCounts};
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
+pub use survey::{BIG_KEYS_PER_TYPE, BigKey, Survey, Surveyor};
 pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use traffic::Traffic;
@@ -513,10 +515,8 @@ impl Engine {
                 // Long ones are copied only when there is room for them, as those of other cores.
                 && !request.operation.returns_copy()
             {
-                // A read of an item that is here cannot fail.
-                let may_fail = !matches!(request.operation, Operation::Get(_));
                 let answer = |response: &Response<'_>, commands: &mut CommandStats| {
-                    if may_fail {
+                    if !matches!(response, Response::Hit(_)) {
                         commands.end(Failure::of(&reply.form, response));
                     }
                     commands.call_and_encode(reply, response, now, out);

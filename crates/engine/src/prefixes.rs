@@ -15,13 +15,16 @@ pub const PREFIX_DELIMITER: u8 = b':';
 pub struct PrefixCounters {
     on: bool,
     delimiter: u8,
-    prefixes: HashMap<Box<[u8]>, Counts>,
+    prefixes: HashMap<Box<[u8]>, PrefixCounts>,
 }
 
+/// The requests for the keys of one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Counts {
-    gets: u64,
-    hits: u64,
+pub struct PrefixCounts {
+    /// Reads.
+    pub gets: u64,
+    /// Those that found an item.
+    pub hits: u64,
     sets: u64,
     deletes: u64,
 }
@@ -36,6 +39,21 @@ impl PrefixCounters {
     /// No counts yet; prefixes end at `delimiter`.
     pub fn new(delimiter: u8) -> Self {
         Self { on: false, delimiter, prefixes: HashMap::default() }
+    }
+
+    /// The byte at which a prefix ends.
+    pub fn delimiter(&self) -> u8 {
+        self.delimiter
+    }
+
+    /// All prefixes with their counts, in no order.
+    pub fn all(&self) -> impl Iterator<Item = (&[u8], &PrefixCounts)> {
+        self.prefixes.iter().map(|(prefix, counts)| (&**prefix, counts))
+    }
+
+    /// The counts of one prefix, if it has any.
+    pub fn counts(&self, prefix: &[u8]) -> Option<&PrefixCounts> {
+        self.prefixes.get(prefix)
     }
 
     /// Starts or stops counting.
@@ -101,7 +119,7 @@ impl PrefixCounters {
         let mut prefixes: Vec<_> = self.prefixes.iter().collect();
         prefixes.sort_unstable_by_key(|(prefix, _)| *prefix);
         let mut text = Vec::new();
-        for (prefix, Counts { gets, hits, sets, deletes }) in prefixes {
+        for (prefix, PrefixCounts { gets, hits, sets, deletes }) in prefixes {
             text.extend_from_slice(b"PREFIX ");
             ringlane_protocol::text::append_word(prefix, &mut text);
             let counts = format!(" get {gets} hit {hits} set {sets} del {deletes}\r\n");
@@ -111,7 +129,7 @@ impl PrefixCounters {
         text
     }
 
-    fn of(&mut self, key: &[u8]) -> Option<&mut Counts> {
+    fn of(&mut self, key: &[u8]) -> Option<&mut PrefixCounts> {
         if !self.on {
             return None;
         }
@@ -119,12 +137,12 @@ impl PrefixCounters {
         self.entry(&key[..end])
     }
 
-    fn entry(&mut self, prefix: &[u8]) -> Option<&mut Counts> {
+    fn entry(&mut self, prefix: &[u8]) -> Option<&mut PrefixCounts> {
         if !self.prefixes.contains_key(prefix) {
             if self.prefixes.len() >= PREFIXES_MAX {
                 return None;
             }
-            self.prefixes.insert(prefix.into(), Counts::default());
+            self.prefixes.insert(prefix.into(), PrefixCounts::default());
         }
         self.prefixes.get_mut(prefix)
     }

@@ -104,6 +104,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
         RespQuery::Histograms(_) | RespQuery::SlowLog(_) => ADMIN,
         RespQuery::AwaitReplicas { .. } => Categories::SLOW,
         RespQuery::Maintenance => Categories::CONNECTION,
+        RespQuery::MemoryStats | RespQuery::MemoryDoctor => ADMIN,
         RespQuery::RandomKey(_) => Categories::KEYSPACE,
         RespQuery::Info(_) => Categories::DANGEROUS,
         RespQuery::Channels(_) => Categories::PUBSUB,

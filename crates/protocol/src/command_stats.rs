@@ -15,6 +15,10 @@ use ringlane_types::data::{Data, DataItem};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
+mod outcomes;
+
+pub use outcomes::{Outcomes, Reads};
+
 /// The protocols, in the order of their tables.
 pub const PROTOCOLS: [&str; 5] = ["text", "binary", "compact", "redis", "http"];
 const TEXT: usize = 0;
@@ -24,7 +28,7 @@ const REDIS: usize = 3;
 const HTTP: usize = 4;
 
 /// The codes with which errors begin: Redis', then memcached's. The last one stands for any other.
-pub(crate) const ERROR_CODES: [&str; 13] = [
+pub const ERROR_CODES: [&str; 13] = [
     "ERR",
     "NOAUTH",
     "NOPERM",
@@ -47,6 +51,8 @@ type Table<T> = [[T; 256]; PROTOCOLS.len()];
 struct Rare {
     rejected: u64,
     failed: u64,
+    missed: u64,
+    further_keys: u64,
     sampled_calls: u64,
     sampled_nanos: u64,
 }
@@ -151,7 +157,16 @@ impl CommandStats {
     #[inline]
     pub fn call(&mut self, form: &ReplyForm) {
         let (protocol, code) = place(form);
-        self.calls[protocol][code as usize] += u64::from(is_call(form));
+        self.count(protocol, code, !is_call(form));
+    }
+
+    #[inline(always)]
+    fn count(&mut self, protocol: usize, code: u8, is_further_key: bool) {
+        if is_further_key {
+            self.rare[protocol][code as usize].further_keys += 1;
+        } else {
+            self.calls[protocol][code as usize] += 1;
+        }
     }
 
     /// The calls of a command so far.
@@ -181,7 +196,7 @@ impl CommandStats {
                 meta::encode(form, reply, response, now, out);
             }
             ReplyForm::Compact(form) => {
-                calls[COMPACT][form.opcode as usize] += u64::from(!form.is_further_key());
+                self.count(COMPACT, form.opcode as u8, form.is_further_key());
                 compact::encode(form, reply, response, now, out);
             }
             ReplyForm::MemcachedBinary(form) => {
@@ -189,7 +204,7 @@ impl CommandStats {
                 memcached_binary::encode(form, reply, response, out);
             }
             ReplyForm::Resp(form) => {
-                calls[REDIS][form.command as usize] += u64::from(!form.is_further_key());
+                self.count(REDIS, form.command as u8, form.is_further_key());
                 resp::encode(form, reply, response, now, out);
             }
             ReplyForm::Http(form) => {
@@ -202,8 +217,12 @@ impl CommandStats {
     /// Counts a failure, if it is one.
     #[inline]
     pub fn end(&mut self, failure: Failure) {
-        if failure.0.is_some() {
-            self.fail(failure);
+        match failure.0 {
+            None => {}
+            Some((protocol, code, MISSED)) => {
+                self.rare[protocol as usize][code as usize].missed += 1
+            }
+            Some(_) => self.fail(failure),
         }
     }
 
@@ -307,6 +326,8 @@ impl CommandStats {
         for (sum, more) in rare.zip(other.rare.as_flattened()) {
             add(&mut sum.rejected, more.rejected);
             add(&mut sum.failed, more.failed);
+            add(&mut sum.missed, more.missed);
+            add(&mut sum.further_keys, more.further_keys);
             add(&mut sum.sampled_calls, more.sampled_calls);
             add(&mut sum.sampled_nanos, more.sampled_nanos);
         }
@@ -357,7 +378,7 @@ impl CommandStats {
     }
 }
 
-/// An answer that is an error, or none: what is counted once nothing is borrowed for the answer.
+/// An answer that is an error or a miss, or neither: what is counted once nothing is borrowed for the answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Failure(Option<(u8, u8, u8)>);
 
@@ -377,6 +398,10 @@ impl Failure {
             | Response::Uncertain
             | Response::Forbidden
             | Response::Busy => Self::known(form, response),
+            Response::Miss => {
+                let (protocol, code) = place(form);
+                Self(Some((protocol as u8, code, MISSED)))
+            }
             _ => Self::default(),
         }
     }
@@ -415,6 +440,8 @@ impl Failure {
 
 /// In the place of an error's code: the client is not told.
 const UNTOLD: u8 = u8::MAX;
+/// In the same place: there was no item, which is no error.
+const MISSED: u8 = u8::MAX - 1;
 
 /// The place of an error's code among [`ERROR_CODES`].
 fn error_code(text: &[u8]) -> usize {

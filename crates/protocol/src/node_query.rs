@@ -52,6 +52,10 @@ pub enum RespQuery<'b> {
     Monitor(Arguments<'b>),
     /// SLOWLOG: the calls that took long.
     SlowLog(SlowLogQuery),
+    /// MEMORY STATS: where the memory is.
+    MemoryStats,
+    /// MEMORY DOCTOR: what is wrong with it.
+    MemoryDoctor,
     /// DBSIZE: the number of items in a database.
     ItemCount(Database),
     /// SCAN: some keys of a database.

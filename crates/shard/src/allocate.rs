@@ -246,7 +246,11 @@ impl Shard {
     }
 
     pub(super) fn account_in(&mut self, item: ItemRef, item_bytes: usize) {
-        self.flush.count_in(Head::read(self.slab.memory(), item).database(self.slab.memory()));
+        let head = Head::read(self.slab.memory(), item);
+        self.flush.count_in(head.database(self.slab.memory()));
+        if head.is_typed() {
+            self.count_collection(item, 1, item_bytes as i64);
+        }
         let class = &mut self.class_counters[self.slab.class_of(item) as usize];
         class.items += 1;
         class.item_bytes += item_bytes as u64;
@@ -255,6 +259,9 @@ impl Shard {
     pub(super) fn account_out(&mut self, head: &Head) {
         self.flush.count_out(head.database(self.slab.memory()), head.epoch());
         let item_bytes = head.shape(self.slab.memory()).item_bytes();
+        if head.is_typed() {
+            self.count_collection(head.item, -1, -(item_bytes as i64));
+        }
         let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
         class.items -= 1;
         class.item_bytes -= item_bytes as u64;

@@ -37,6 +37,7 @@ impl Shard {
         for class in &mut self.class_counters {
             (class.items, class.item_bytes) = (0, 0);
         }
+        self.collection_usage = Default::default();
         self.flush.forget_all();
         self.mark_pinned_dead();
         self.drop_chains();

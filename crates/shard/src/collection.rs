@@ -437,6 +437,7 @@ impl Shard {
         let version = self.take_cas();
         let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
         class.item_bytes = class.item_bytes + bytes as u64 - before as u64;
+        self.count_collection(head.item, 0, bytes as i64 - before as i64);
         let memory = self.slab.memory_mut();
         item::set_large_bytes(memory, head, bytes as u32);
         item::set_version(memory, head.item, version);
@@ -454,6 +455,7 @@ impl Shard {
         let version = self.take_cas();
         let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
         class.item_bytes = class.item_bytes + packed.len() as u64 - before as u64;
+        self.count_collection(head.item, 0, packed.len() as i64 - before as i64);
         let memory = self.slab.memory_mut();
         memory[at..at + packed.len()].copy_from_slice(packed);
         item::set_value_bytes(memory, head.item, packed.len());

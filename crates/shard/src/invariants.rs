@@ -2,7 +2,7 @@
 
 use super::item::{self, HAS_TTL, Head, Kind};
 use super::slab::CLASS_INDEX;
-use super::{Chain, Shard, piece_at};
+use super::{Chain, Shard, Usage, UsageByType, piece_at};
 use ringlane_types::request::ItemRef;
 use std::collections::{HashMap, HashSet};
 
@@ -33,6 +33,7 @@ impl Shard {
 
         let mut by_epoch = [[0; 16]; 16];
         let mut by_class: HashMap<u8, (u64, u64)> = HashMap::new();
+        let mut by_type = UsageByType::default();
         let mut pieces = HashSet::new();
         for &item in &indexed {
             let head = Head::read(memory, item);
@@ -46,8 +47,11 @@ impl Shard {
             let class = by_class.entry(self.slab.class_of(item)).or_default();
             class.0 += 1;
             class.1 += shape.item_bytes() as u64;
+            let usage = Usage { items: 1, bytes: shape.item_bytes() as u64 };
+            by_type[self.type_of(&head) as usize].add(&usage);
             self.check_chain(&head, &mut pieces);
         }
+        assert_eq!(by_type, self.usage_by_type(), "items by type");
         assert_eq!(by_epoch, self.flush.items, "items by database and epoch");
         for (class, counted) in self.class_counters.iter().enumerate() {
             let (items, bytes) = by_class.get(&(class as u8)).copied().unwrap_or_default();

@@ -37,6 +37,7 @@ mod pages;
 mod prefetch;
 mod record;
 mod removal;
+mod sizes;
 mod slab;
 mod staged_allocation;
 mod staging;
@@ -53,6 +54,7 @@ pub use config::{Eviction, ShardConfig};
 pub use evicted::EvictedItem;
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};
+pub use sizes::{SizedItem, Usage, UsageByType};
 pub use staged_allocation::Staging;
 pub use staging::StageRefusal;
 pub use stats::{ClassStats, Gauges, ScanCursor};
@@ -134,6 +136,8 @@ pub struct Shard {
     tokens: Tokens,
     counters: Counters,
     class_counters: Vec<ClassCounters>,
+    /// The items of each type but strings.
+    collection_usage: UsageByType,
     hash_secret: Rc<HashSecret>,
     next_cas: u64,
     cas_step: u64,
@@ -204,6 +208,7 @@ impl Shard {
             tokens: Tokens::default(),
             counters: Counters::default(),
             class_counters: vec![ClassCounters::default(); class_count],
+            collection_usage: UsageByType::default(),
             next_cas: core as u64 + 1,
             cas_step: core_count as u64,
             item_bytes_max: (config.item_bytes_max as u64).min(memory_bytes / 2) as u32,

@@ -225,6 +225,35 @@ impl Shard {
         now: Instant,
         mut show: impl FnMut(Key<'_>, StoredRecord<'_>),
     ) -> Option<u64> {
+        let (memory, buckets) = (self.slab.memory(), self.index.bucket_count());
+        self.scan_buckets(cursor, count, |bucket| {
+            let mut shown = 0;
+            self.index.visit_bucket(memory, bucket, |item| {
+                let head = Head::read(memory, item);
+                if let Some(kept) = self.stored_record(&head, now) {
+                    show(head.full_key(memory), kept);
+                    shown += 1;
+                }
+            });
+            let Some(tombstones) = &self.tombstones else { return shown };
+            tombstones.table.visit_bucket((bucket, buckets), |bytes, hash, tombstone| {
+                if let Some(kept) = self.deletion(hash, tombstone, now) {
+                    show(Key { database: hash.database(), bytes }, kept);
+                    shown += 1;
+                }
+            });
+            shown
+        })
+    }
+
+    /// Visits buckets from `cursor` on, whose items are being loaded, until the visits have returned `count`
+    /// together or have long found nothing. Returns where to go on.
+    pub(super) fn scan_buckets(
+        &self,
+        cursor: u64,
+        count: usize,
+        mut visit: impl FnMut(u32) -> usize,
+    ) -> Option<u64> {
         let buckets = self.index.bucket_count();
         let mut walk = Walk::from_cursor(cursor, buckets);
         let memory = self.slab.memory();
@@ -237,20 +266,7 @@ impl Shard {
                 self.index.visit_bucket(memory, bucket, |item| {
                     prefetch(&memory[item::offset(item)]);
                 });
-                self.index.visit_bucket(memory, bucket, |item| {
-                    let head = Head::read(memory, item);
-                    if let Some(kept) = self.stored_record(&head, now) {
-                        show(head.full_key(memory), kept);
-                        shown += 1;
-                    }
-                });
-                let Some(tombstones) = &self.tombstones else { continue };
-                tombstones.table.visit_bucket((bucket, buckets), |bytes, hash, tombstone| {
-                    if let Some(kept) = self.deletion(hash, tombstone, now) {
-                        show(Key { database: hash.database(), bytes }, kept);
-                        shown += 1;
-                    }
-                });
+                shown += visit(bucket);
             }
             walk.bucket += 1;
         }

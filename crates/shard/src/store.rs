@@ -366,6 +366,9 @@ impl Shard {
         if linked && !keeps_slot {
             self.wheel.unlink(self.slab.memory_mut(), old.item);
         }
+        if old.is_typed() {
+            self.count_collection(old.item, -1, -(old_shape.item_bytes() as i64));
+        }
         let accessed = self.access_time_used(old, now);
         self.write_head(old.item, &shape, put, NO_CHAIN, accessed, now);
         let memory = self.slab.memory_mut();

@@ -14,7 +14,7 @@ use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
 use ringlane_protocol::MemcachedCommand;
 use ringlane_types::command::CommandSpec;
 use ringlane_types::log_limiter::LogKind;
-use ringlane_types::users::{Credentials, LoginRefusal, User};
+use ringlane_types::users::{Credentials, Denial, LoginRefusal, User};
 
 /// What its connection tells about a client.
 pub(super) struct Visitor<'c> {
@@ -75,16 +75,26 @@ impl Admin {
     /// The refusal, which has been counted, logged and audited.
     pub(super) fn check_right(&self, user: &User, spec: &CommandSpec) -> Result<(), HttpResponse> {
         user.rights().check_command(spec.name, spec.categories).map_err(|denial| {
-            let event =
-                AuditEvent { reason: denial.name(), command: spec.name, user: user.name.clone() };
-            self.node.audit().note(event, 1, self.node.clock.now());
-            self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
-            let (name, rule) = (user.name.escape_ascii(), spec.name.to_ascii_lowercase());
-            let line = format_args!("refused {} of user {name} on the admin port", spec.name);
-            self.node.log(Level::Warn, LogKind::Denial, &user.name, line);
-            let why = format!("user {name} lacks a right: this needs the rule +{rule}");
-            HttpResponse::text(HttpStatus::Forbidden, &why)
+            self.deny(user, spec.name, denial, &format!("+{}", spec.name.to_ascii_lowercase()))
         })
+    }
+
+    /// Counts, logs and audits that `user` is refused a command for lack of a `rule`, and returns the refusal.
+    pub(super) fn deny(
+        &self,
+        user: &User,
+        command: &'static str,
+        denial: Denial,
+        rule: &str,
+    ) -> HttpResponse {
+        let event = AuditEvent { reason: denial.name(), command, user: user.name.clone() };
+        self.node.audit().note(event, 1, self.node.clock.now());
+        self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
+        let name = user.name.escape_ascii();
+        let line = format_args!("refused {command} of user {name} on the admin port");
+        self.node.log(Level::Warn, LogKind::Denial, &user.name, line);
+        let why = format!("user {name} lacks a right: this needs the rule {rule}");
+        HttpResponse::text(HttpStatus::Forbidden, &why)
     }
 
     /// The user of `USER:PASSWORD`, or of the default user's password alone.

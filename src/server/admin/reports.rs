@@ -13,7 +13,7 @@ use crate::server::control_mesh::StatsRequest;
 use crate::server::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use crate::stats::health::NodeStatus;
 use crate::stats::json::{self as stats_json, SCHEMA, TOPICS};
-use crate::stats::{self, Snapshot, Topic, distribution};
+use crate::stats::{self, Snapshot, Topic, distribution, memory, rates};
 use ringlane_cluster::view::View;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_ring::Ring;
@@ -32,6 +32,8 @@ pub(super) enum JsonPage {
     Stats,
     Config,
     HotKeys,
+    Memory,
+    Rates,
     Clients,
     ClusterStatus,
     ClusterDistribution,
@@ -46,6 +48,8 @@ impl JsonPage {
             b"/stats" => JsonPage::Stats,
             b"/config" => JsonPage::Config,
             b"/hotkeys" => JsonPage::HotKeys,
+            b"/memory" => JsonPage::Memory,
+            b"/rates" => JsonPage::Rates,
             b"/clients" => JsonPage::Clients,
             b"/cluster/status" => JsonPage::ClusterStatus,
             b"/cluster/distribution" => JsonPage::ClusterDistribution,
@@ -71,6 +75,8 @@ impl Admin {
             JsonPage::Whoami => self.whoami(user),
             JsonPage::Config => self.settings(),
             JsonPage::HotKeys => self.with_snapshot(StatsRequest::Totals, hot_keys).await?,
+            JsonPage::Memory => self.with_snapshot(StatsRequest::Totals, memory::page).await?,
+            JsonPage::Rates => self.with_snapshot(StatsRequest::Totals, rates::report).await?,
             JsonPage::Clients => self.clients(user).await?,
             JsonPage::ClusterStatus => self.with_snapshot(StatsRequest::Totals, members).await?,
             JsonPage::ClusterDistribution => shares(self.view()?.ring()),

@@ -25,8 +25,9 @@ impl CoreState {
     pub(in crate::server) fn distribute_answers(&mut self, mesh: &mut Mesh) -> Option<u64> {
         let Self { engine, connections, spare_outputs, agenda, waiting, now, .. } = self;
         let own = engine.config().core;
-        let mut failures = Vec::new();
         let mut monitor = engine.finishing.monitor.take();
+        // Kept between turns: misses are among them.
+        let mut failures = std::mem::take(&mut self.late_failures);
         let settled = engine.take_answers(|asker, response| {
             let to = ReplyTo::of(&asker);
             if asker.core == own {
@@ -39,13 +40,14 @@ impl CoreState {
             }
         });
         engine.finishing.monitor = monitor;
-        failures.into_iter().for_each(|failure| engine.commands.end(failure));
         for (asker, census) in engine.take_censuses() {
             mesh.send(
                 asker.core.into(),
                 CoreMessage::Census(CensusMessage::Counted(asker, census)),
             );
         }
+        failures.drain(..).for_each(|failure| engine.commands.end(failure));
+        self.late_failures = failures;
         settled
     }
 }

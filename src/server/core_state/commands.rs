@@ -13,9 +13,11 @@ use crate::server::net_ring::Token;
 use crate::server::node::Node;
 use crate::server::tls::Reload;
 use crate::server::{process, topology};
+use crate::stats::keyspace::KeysTopic;
+use crate::stats::rates::OutcomeHistory;
 use crate::stats::{CoreStats, Snapshot, Topic};
 use listings::{CONNECTIONS_AT_ONCE, Listed, Listing};
-use ringlane_engine::{PrefixCounters, Transaction};
+use ringlane_engine::{PrefixCounters, Survey, Transaction};
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand};
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_protocol::compact::encode_topology;
@@ -42,6 +44,7 @@ mod redirects;
 pub(super) mod redis_cluster;
 mod reloads;
 mod resp_queries;
+mod survey;
 mod users;
 mod walks;
 
@@ -95,6 +98,10 @@ enum Gather {
     Info(Vec<u8>, bool),
     /// LATENCY HISTOGRAM of the commands with these names.
     Histograms(Vec<u8>),
+    /// What this writes of the statistics.
+    Report(fn(&Snapshot<'_>, &mut DataWriter<'_>)),
+    /// What walks over the keys find, asked for at this time.
+    Survey(KeysTopic, Instant),
     /// DBSIZE.
     ItemCount(Database),
     /// PUBSUB NUMSUB for these names.
@@ -126,6 +133,7 @@ impl Gather {
             Gather::Stats(_)
                 | Gather::Info(..)
                 | Gather::Histograms(_)
+                | Gather::Report(_)
                 | Gather::ItemCount(_)
                 | Gather::Crawl { .. }
         )
@@ -136,6 +144,7 @@ impl Gather {
 struct Collected {
     stats: Vec<(u32, CoreStats)>,
     prefixes: PrefixCounters,
+    survey: Survey,
     subscribers: Vec<usize>,
     refused: bool,
     is_found: bool,
@@ -204,6 +213,7 @@ impl CoreState {
             CommandPlan::AskOne(kind, query) => {
                 self.ask_all(token, sequence, kind, vec![query], mesh);
             }
+            CommandPlan::Survey(topic) => self.begin_survey(token, sequence, topic, mesh),
             CommandPlan::Flush(databases, at) => {
                 connection.input.await_node();
                 self.send_off_flush(ReplyTo { token, sequence }, databases, at, mesh);
@@ -275,6 +285,7 @@ impl CoreState {
             CoreQuery::Prefixes => CoreReply::Prefixes(Box::new(
                 self.engine.finishing.prefixes.clone().unwrap_or_default(),
             )),
+            CoreQuery::Survey(at) => CoreReply::Survey(self.survey.ask(&self.engine, at, self.now)),
             CoreQuery::CountPrefixes(on) => {
                 // What has been counted remains visible.
                 self.engine.finishing.prefixes.get_or_insert_default().switch(on);
@@ -285,6 +296,7 @@ impl CoreState {
                 self.engine.pubsub.counters = Default::default();
                 self.engine.commands = CommandStats::default();
                 self.stopwatch.reset();
+                self.history = OutcomeHistory::new(self.now.as_secs());
                 self.poll_policy.longest_turn = Duration::ZERO;
                 if let Some(prefixes) = &mut self.engine.finishing.prefixes {
                     prefixes.clear();
@@ -343,11 +355,15 @@ impl CoreState {
         reply: CoreReply,
         mesh: &mut Mesh,
     ) {
+        if matches!(reply, CoreReply::Survey(None)) && self.continue_survey(from, number, mesh) {
+            return;
+        }
         let command =
             self.node_commands.pending.get_mut(number as usize).expect("asked under this number");
         let collected = &mut command.collected;
         match reply {
-            CoreReply::Done => {}
+            CoreReply::Done | CoreReply::Survey(None) => {}
+            CoreReply::Survey(Some(survey)) => collected.survey.add(&survey),
             CoreReply::Stats(stats) => collected.stats.push((from, *stats)),
             CoreReply::Prefixes(prefixes) => collected.prefixes.add(&prefixes),
             CoreReply::MemoryLimit(possible) => collected.refused |= !possible,
@@ -400,7 +416,7 @@ impl CoreState {
 
     fn complete_command(&mut self, command: PendingCommand) {
         let PendingCommand { token, sequence, kind, collected, .. } = command;
-        let Collected { mut stats, prefixes, subscribers, refused, is_found, reassigned } =
+        let Collected { mut stats, prefixes, survey, subscribers, refused, is_found, reassigned } =
             collected;
         stats.sort_by_key(|(core, _)| *core);
         let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
@@ -445,6 +461,10 @@ impl CoreState {
             Gather::Histograms(names) => {
                 let answer = crate::stats::latency::histograms(Arguments(&names), &cores);
                 return self.answer_data(token, sequence, &answer);
+            }
+            Gather::Report(write) => return self.answer_report(token, sequence, write, &cores),
+            Gather::Survey(topic, _) => {
+                return self.answer_survey(token, sequence, topic, (&survey, &prefixes));
             }
             Gather::ItemCount(database) => {
                 let mut answer = Vec::new();

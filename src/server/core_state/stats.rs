@@ -35,6 +35,8 @@ impl CoreState {
             trackers: self.engine.pubsub.trackers() as u64,
             tracked_keys: self.engine.pubsub.tracked_keys() as u64,
             gauges: shard.gauges(),
+            types: shard.usage_by_type(),
+            recent: self.history.recent(self.now.as_secs(), &self.engine.commands),
             database_items: self.database_items(),
             classes: shard.class_stats(self.now),
             curr_connections: u64::from(self.connections.count()),
@@ -53,6 +55,11 @@ impl CoreState {
             asked_keys: self.engine.asked_keys.list(self.now),
             cluster: self.cluster_stats(),
         }
+    }
+
+    /// Notes the counters from which windows are computed. Call it several times a second.
+    pub(in crate::server) fn note_outcomes(&mut self) {
+        self.history.note(self.now.as_secs(), &self.engine.commands);
     }
 
     /// Live items of each database, by the numbers that clients know.

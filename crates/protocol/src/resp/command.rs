@@ -530,6 +530,10 @@ commands! {
     ObjectRefCount "OBJECT|REFCOUNT" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Returns the bytes that a key takes with its value.
     MemoryUsage "MEMORY|USAGE" -3 "KEY [SAMPLES NUMBER]", Read, Keys::SECOND, READ_KEY;
+    /// Returns where the node's memory is.
+    MemoryStats "MEMORY|STATS" 2 "", None, Keys::NONE, ADMIN;
+    /// Says what is wrong with the node's memory, and what helps.
+    MemoryDoctor "MEMORY|DOCTOR" 2 "", None, Keys::NONE, ADMIN;
     /// Returns the channels that have subscribers.
     PubSubChannels "PUBSUB|CHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB;
     /// Returns how many subscribers channels have.

@@ -14,7 +14,8 @@ use crate::server::core_message::{CoreQuery, ItemsQuery};
 use crate::server::core_state::CoreState;
 use crate::server::core_state::replica_waits::ReplicaQuery;
 use crate::server::tls::Reload;
-use crate::stats::Topic;
+use crate::stats::keyspace::KeysTopic;
+use crate::stats::{Snapshot, Topic, memory};
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand, Classes};
 use ringlane_protocol::resp::{
     ChannelQuery, ClientFilter, ConfigChange, PopQuery, RespCommand, RespQuery,
@@ -42,6 +43,8 @@ pub(super) enum CommandPlan {
     Ask(Gather, &'static [fn() -> CoreQuery]),
     /// Every core's reply to this command.
     AskOne(Gather, CoreQuery),
+    /// What walks over the keys of all cores find.
+    Survey(KeysTopic),
     /// A flush of these databases, which no transaction finds half done.
     Flush(Databases, Instant),
     /// That the keys of two databases change places.
@@ -235,6 +238,8 @@ impl CoreState {
             RespQuery::Histograms(names) => {
                 CommandPlan::Ask(Gather::Histograms(names.0.to_vec()), &[|| CoreQuery::Stats])
             }
+            RespQuery::MemoryStats => plan_report(memory::write_stats),
+            RespQuery::MemoryDoctor => plan_report(memory::write_advice),
             RespQuery::Channels(query) => plan_channel_query(query),
             RespQuery::Scan(..) | RespQuery::Keys(..) | RespQuery::RandomKey(_) => {
                 self.plan_key_walk(query, index)
@@ -324,10 +329,18 @@ impl CoreState {
                 )
             }
             Topic::DetailDump => CommandPlan::Ask(Gather::Prefixes, &[|| CoreQuery::Prefixes]),
+            Topic::Keys(_) if !dump_allowed => {
+                CommandPlan::Answer(AdminAnswer::CacheDumpNotAllowed)
+            }
+            Topic::Keys(topic) => CommandPlan::Survey(topic),
             Topic::Connections => CommandPlan::ListConnections,
             _ => CommandPlan::Ask(Gather::Stats(topic), &[|| CoreQuery::Stats]),
         }
     }
+}
+
+fn plan_report(write: fn(&Snapshot<'_>, &mut DataWriter<'_>)) -> CommandPlan {
+    CommandPlan::Ask(Gather::Report(write), &[|| CoreQuery::Stats])
 }
 
 fn plan_channel_query(query: ChannelQuery<'_>) -> CommandPlan {

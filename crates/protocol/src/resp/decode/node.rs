@@ -31,6 +31,8 @@ impl<'b> Invocation<'b, '_> {
                 WatchFilter::of_monitor(self.arguments).ok_or(SYNTAX)?;
                 self.ask(RespQuery::Monitor(self.arguments))
             }
+            MemoryStats => self.ask(RespQuery::MemoryStats),
+            MemoryDoctor => self.ask(RespQuery::MemoryDoctor),
             RandomKey => self.ask(RespQuery::RandomKey(self.database)),
             Wait => {
                 let (replicas, millis) = (integer(self.argument()?)?, integer(self.argument()?)?);

@@ -1,0 +1,68 @@
+//! How the calls of all commands have ended: hits and misses by protocol, errors by their code.
+//!
+//! Hits are not counted, since most requests are hits: they are the keys that were asked for less the others.
+
+use super::{CommandStats, ERROR_CODES, PROTOCOLS, name};
+
+/// The commands that ask for values, in any protocol.
+const READS: [&str; 8] = ["get", "gets", "gat", "gats", "mg", "mget", "getex", "getdel"];
+
+/// What clients of one protocol have asked for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reads {
+    /// Keys.
+    pub keys: u64,
+    /// Those that were not there, or were answered with an error.
+    pub misses: u64,
+}
+
+/// Sums over all commands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Outcomes {
+    /// Calls, and commands that were refused for their form.
+    pub commands: u64,
+    /// For each of [`PROTOCOLS`].
+    pub reads: [Reads; PROTOCOLS.len()],
+    /// For each of [`ERROR_CODES`].
+    pub errors: [u64; ERROR_CODES.len()],
+}
+
+impl Outcomes {
+    /// Adds another core's.
+    pub fn add(&mut self, other: &Self) {
+        self.combine(other, u64::wrapping_add);
+    }
+
+    /// What has happened since they were as `earlier`.
+    #[must_use]
+    pub fn since(mut self, earlier: &Self) -> Self {
+        self.combine(earlier, u64::saturating_sub);
+        self
+    }
+
+    fn combine(&mut self, other: &Self, by: fn(u64, u64) -> u64) {
+        self.commands = by(self.commands, other.commands);
+        for (own, other) in self.reads.iter_mut().zip(other.reads) {
+            *own = Reads { keys: by(own.keys, other.keys), misses: by(own.misses, other.misses) };
+        }
+        self.errors.iter_mut().zip(other.errors).for_each(|(own, other)| *own = by(*own, other));
+    }
+}
+
+impl CommandStats {
+    /// The sums so far.
+    pub fn outcomes(&self) -> Outcomes {
+        let mut sums = Outcomes { errors: self.errors, ..Outcomes::default() };
+        for (protocol, (calls, rare)) in self.calls.iter().zip(self.rare.iter()).enumerate() {
+            for (code, (&calls, rare)) in calls.iter().zip(rare).enumerate() {
+                sums.commands += calls + rare.rejected;
+                let is_read = |name: &str| READS.iter().any(|read| read.eq_ignore_ascii_case(name));
+                if calls > 0 && name(protocol, code).is_some_and(is_read) {
+                    sums.reads[protocol].keys += calls + rare.further_keys;
+                    sums.reads[protocol].misses += rare.missed + rare.failed;
+                }
+            }
+        }
+        sums
+    }
+}

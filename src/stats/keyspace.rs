@@ -1,0 +1,101 @@
+//! What a walk over the keys has found: `stats bigkeys` and `stats prefixes`, and the pages of these names.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+
+use super::tree::ratio;
+use super::url_encoded;
+use ringlane_engine::{BigKey, PrefixCounters, Survey};
+use ringlane_shard::Usage;
+use ringlane_types::time::Instant;
+
+/// Prefixes that are shown for their memory, and at most as many more for their reads.
+const PREFIXES_SHOWN: usize = 32;
+
+/// A topic that takes a walk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeysTopic {
+    /// `bigkeys`: the largest keys of each type.
+    BigKeys,
+    /// `prefixes`: memory and hit ratio by the beginning of the key.
+    Prefixes,
+}
+
+impl KeysTopic {
+    /// The one with this name.
+    pub fn named(name: &[u8]) -> Option<Self> {
+        match name {
+            b"bigkeys" => Some(Self::BigKeys),
+            b"prefixes" => Some(Self::Prefixes),
+            _ => None,
+        }
+    }
+
+    /// The report, from the survey of all cores, their requests by prefix, and whether these are being counted.
+    pub fn report(
+        self,
+        survey: &Survey,
+        (requests, is_counting): (&PrefixCounters, bool),
+        now: Instant,
+    ) -> Value {
+        let mut report = json!({
+            "items": survey.all.items,
+            "bytes": survey.all.bytes,
+            "age_ms": now.since(survey.begun.unwrap_or(now)).as_millis() as u64,
+        });
+        match self {
+            Self::BigKeys => report["keys"] = survey.big_keys().into_iter().map(big_key).collect(),
+            Self::Prefixes => {
+                report["counts_requests"] = is_counting.into();
+                add_prefixes(survey, requests, &mut report);
+            }
+        }
+        report
+    }
+}
+
+fn big_key(big: &BigKey) -> Value {
+    json!({
+        "key": url_encoded(&big.key),
+        "key_bytes": big.key_bytes,
+        "database": big.database.number(),
+        "type": big.value_type.name(),
+        "bytes": big.bytes,
+        "elements": big.elements,
+    })
+}
+
+fn add_prefixes(survey: &Survey, requests: &PrefixCounters, report: &mut Value) {
+    let by_bytes = first(survey.prefixes.iter().map(|(prefix, usage)| (&**prefix, usage.bytes)));
+    let mut by_reads = first(requests.all().map(|(prefix, counts)| (prefix, counts.gets)));
+    by_reads.retain(|prefix| !by_bytes.contains(prefix));
+    let mut listed = survey.unprefixed.clone();
+    let rows = by_bytes.into_iter().chain(by_reads).map(|prefix| {
+        let usage = survey.prefixes.get(prefix).cloned().unwrap_or_default();
+        listed.add(&usage);
+        let mut row = usage_of(&usage);
+        row["prefix"] = url_encoded(prefix).into();
+        if let Some(counts) = requests.counts(prefix) {
+            row["reads"] = counts.gets.into();
+            row["hit_ratio"] = ratio(counts.hits, counts.gets).into();
+        }
+        row
+    });
+    report["prefixes"] = rows.collect();
+    report["unprefixed"] = usage_of(&survey.unprefixed);
+    let Usage { items, bytes } = survey.all;
+    report["others"] = json!({ "items": items - listed.items, "bytes": bytes - listed.bytes });
+}
+
+/// The prefixes with the highest figures, the highest first.
+fn first<'p>(figures: impl Iterator<Item = (&'p [u8], u64)>) -> Vec<&'p [u8]> {
+    let figures = figures.filter(|(_, figure)| *figure > 0);
+    let mut all: Vec<_> = figures.map(|(prefix, figure)| (Reverse(figure), prefix)).collect();
+    all.sort_unstable();
+    all.into_iter().take(PREFIXES_SHOWN).map(|(_, prefix)| prefix).collect()
+}
+
+pub(super) fn usage_of(usage: &Usage) -> Value {
+    json!({ "items": usage.items, "bytes": usage.bytes })
+}

@@ -1,0 +1,176 @@
+//! Where the memory is: `stats memory`, the page `/memory`, MEMORY STATS and MEMORY DOCTOR.
+//!
+//! All of it follows from counters, so asking walks over nothing. Of Redis' names those are given that mean
+//! something here.
+
+use serde_json::{Map, Value, json};
+
+use super::keyspace::usage_of;
+use super::tree::ratio;
+use super::{Snapshot, classes};
+use ringlane_shard::{ClassStats, Gauges, UsageByType};
+use ringlane_types::ValueType;
+use ringlane_types::data::DataWriter;
+use ringlane_types::key::Database;
+
+mod advice;
+
+/// The memory of all cores. `items`, `slack`, `free_chunks`, `index` and `unassigned` make up the limit, except
+/// while a lower one is being reached.
+pub(super) struct MemoryUse {
+    pub(super) limit: u64,
+    /// Headers, keys and values.
+    pub(super) items: u64,
+    /// What chunks in use hold besides: an item takes the smallest that fits.
+    slack: u64,
+    /// What pages of slab classes hold besides.
+    free_chunks: u64,
+    pub(super) index: u64,
+    /// Pages that neither a class nor the index has.
+    unassigned: u64,
+    /// Pages that were ever used.
+    touched: u64,
+    /// What connections hold, beside the limit.
+    connections: u64,
+    /// Their receive buffers, beside it too.
+    receive_buffers: u64,
+    keys: u64,
+    pub(super) types: UsageByType,
+}
+
+impl MemoryUse {
+    pub(super) fn of(snapshot: &Snapshot<'_>) -> Self {
+        let (mut gauges, mut types) = (Gauges::default(), UsageByType::default());
+        for core in snapshot.cores {
+            gauges.add(&core.gauges);
+            types.iter_mut().zip(&core.types).for_each(|(sum, usage)| sum.add(usage));
+        }
+        let limit = snapshot.memory_bytes();
+        Self {
+            limit,
+            items: gauges.item_bytes,
+            slack: gauges.chunk_bytes.saturating_sub(gauges.item_bytes),
+            free_chunks: gauges.slab_bytes.saturating_sub(gauges.chunk_bytes),
+            index: gauges.index_bytes,
+            unassigned: limit.saturating_sub(gauges.slab_bytes + gauges.index_bytes),
+            touched: gauges.touched_bytes,
+            connections: snapshot.sum(|core| core.connection_bytes),
+            receive_buffers: snapshot.sum(|core| core.receive_buffer_bytes),
+            keys: gauges.items,
+            types,
+        }
+    }
+
+    /// What Redis calls used: items and index.
+    pub(super) fn used(&self) -> u64 {
+        self.items + self.index
+    }
+
+    /// Pages that have an owner.
+    fn assigned(&self) -> u64 {
+        self.used() + self.slack + self.free_chunks
+    }
+
+    /// The pages of the slab classes by the bytes of the items in them.
+    fn fragmentation(&self) -> Option<f64> {
+        ratio(self.items + self.slack + self.free_chunks, self.items)
+    }
+}
+
+/// `stats memory`. The classes are left to `stats slabs`.
+pub(super) fn report(snapshot: &Snapshot<'_>) -> Value {
+    let (memory, resident) = (MemoryUse::of(snapshot), snapshot.process.resident);
+    let types = ValueType::ALL.iter().zip(&memory.types);
+    let types: Map<_, _> = types.map(|(it, usage)| (it.name().into(), usage_of(usage))).collect();
+    json!({
+        "limit_bytes": memory.limit,
+        "item_bytes": memory.items,
+        "slack_bytes": memory.slack,
+        "free_chunk_bytes": memory.free_chunks,
+        "index_bytes": memory.index,
+        "unassigned_bytes": memory.unassigned,
+        "fragmentation": memory.fragmentation(),
+        "touched_bytes": memory.touched,
+        "connection_bytes": memory.connections,
+        "receive_buffer_bytes": memory.receive_buffers,
+        "resident_bytes": resident.map(|it| it.bytes),
+        "resident_peak_bytes": resident.map(|it| it.peak_bytes),
+        "swapped_bytes": resident.map(|it| it.swapped_bytes),
+        "items": memory.keys,
+        "types": types,
+        "advice": advice::all(&memory, snapshot),
+    })
+}
+
+/// The same with the slab classes that have pages.
+pub fn page(snapshot: &Snapshot<'_>) -> Value {
+    let class = |class: &ClassStats| {
+        json!({
+            "class": class.class,
+            "chunk_bytes": class.chunk_size,
+            "pages": class.total_pages,
+            "chunks": class.total_chunks,
+            "used_chunks": class.used_chunks,
+            "items": class.number,
+            "evicted": class.evicted,
+        })
+    };
+    let mut page = report(snapshot);
+    let classes = classes::merged(snapshot);
+    page["classes"] = classes.iter().filter(|class| class.total_pages > 0).map(class).collect();
+    page
+}
+
+/// MEMORY STATS.
+pub fn write_stats(snapshot: &Snapshot<'_>, answer: &mut DataWriter<'_>) {
+    let memory = MemoryUse::of(snapshot);
+    let total = memory.used() + memory.connections;
+    let mut counts = vec![
+        ("total.allocated", total),
+        ("clients.normal", memory.connections),
+        ("overhead.db.hashtable.lut", memory.index),
+        ("overhead.total", total - memory.items),
+        ("keys.count", memory.keys),
+        ("keys.bytes-per-key", memory.used().checked_div(memory.keys).unwrap_or(0)),
+        ("dataset.bytes", memory.items),
+        ("allocator.allocated", memory.used()),
+        ("allocator.active", memory.assigned()),
+        ("allocator.resident", memory.touched),
+        ("allocator-fragmentation.bytes", memory.assigned() - memory.used()),
+    ];
+    let mut ratios = vec![
+        ("dataset.percentage", ratio(100 * memory.items, total)),
+        ("allocator-fragmentation.ratio", ratio(memory.assigned(), memory.used())),
+    ];
+    if let Some(resident) = snapshot.process.resident {
+        counts.push(("fragmentation.bytes", resident.bytes.saturating_sub(total)));
+        ratios.push(("fragmentation", ratio(resident.bytes, total)));
+    }
+    let keys_of = |it: Database| (it, snapshot.sum(|core| core.database_items[it.index()]));
+    let databases: Vec<_> = Database::all().map(keys_of).filter(|(_, keys)| *keys > 0).collect();
+    answer.map(counts.len() + ratios.len() + databases.len());
+    for (name, count) in counts {
+        answer.bytes(name.as_bytes());
+        answer.integer(count as i64);
+    }
+    for (name, ratio) in ratios {
+        answer.bytes(name.as_bytes());
+        answer.double(&ratio.unwrap_or(0.0).to_string());
+    }
+    for (database, keys) in databases {
+        // All databases have one index, and deadlines are part of their items.
+        let share = u128::from(memory.index) * u128::from(keys) / u128::from(memory.keys.max(keys));
+        answer.bytes(format!("db.{}", database.number()).as_bytes());
+        answer.map(2);
+        answer.bytes(b"overhead.hashtable.main");
+        answer.integer(share as i64);
+        answer.bytes(b"overhead.hashtable.expires");
+        answer.integer(0);
+    }
+}
+
+/// MEMORY DOCTOR.
+pub fn write_advice(snapshot: &Snapshot<'_>, answer: &mut DataWriter<'_>) {
+    let text = advice::letter(&MemoryUse::of(snapshot), snapshot);
+    answer.bytes(text.as_bytes());
+}

@@ -1,0 +1,36 @@
+//! A report that is written once, as JSON, and shown as the lines of `stats` too.
+//!
+//! A line's name is the path to its value, with colons: `types:hash:bytes`. Rows of a list count from 1, and those
+//! of a list that is called `keys` need no other name: `1:key`. What is null has no line.
+
+use serde_json::Value;
+
+use super::Emit;
+
+/// Emits the lines of a report.
+pub fn render(report: &Value, emit: Emit<'_>) {
+    render_at("", report, emit);
+}
+
+fn render_at(path: &str, value: &Value, emit: Emit<'_>) {
+    let below = |name: &dyn std::fmt::Display| match path {
+        "" | "keys" => name.to_string(),
+        _ => format!("{path}:{name}"),
+    };
+    match value {
+        Value::Null => {}
+        Value::Object(fields) => {
+            fields.iter().for_each(|(name, field)| render_at(&below(name), field, emit));
+        }
+        Value::Array(rows) => {
+            rows.iter().zip(1..).for_each(|(row, rank)| render_at(&below(&rank), row, emit));
+        }
+        Value::String(text) => emit(format_args!("{path}"), format_args!("{text}")),
+        Value::Bool(_) | Value::Number(_) => emit(format_args!("{path}"), format_args!("{value}")),
+    }
+}
+
+/// `part` by `whole` with four decimals; `None` of nothing.
+pub(super) fn ratio(part: u64, whole: u64) -> Option<f64> {
+    (whole > 0).then(|| (part as f64 / whole as f64 * 1e4).round() / 1e4)
+}
