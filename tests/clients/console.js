@@ -69,6 +69,14 @@ async function showsTheNode(page) {
   await see(page.getByRole("region", { name: "Slow log" }), KEY_SHOWN);
   await open(page, "Memory");
   await see(page, "Chunks in use");
+  await page.getByRole("row", { name: /^Strings \d+ B 1$/ }).waitFor();
+  await open(page, "Big keys");
+  await page.getByRole("region", { name: "Big keys" }).getByRole("link", { name: KEY_SHOWN }).waitFor();
+  await page.getByRole("row", { name: /^No prefix \d+ B 1 / }).waitFor();
+  assert.match(await redis("INCR", KEY), /^-ERR/);
+  await open(page, "Hits and errors");
+  await page.getByRole("row", { name: /^redis 100 % of / }).waitFor();
+  await page.getByRole("row", { name: /^ERR .* 1 \(.+ %\)$/ }).waitFor();
   await open(page, "Clients");
   await see(page, MARKUP);
   await open(page, "Cluster");

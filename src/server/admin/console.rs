@@ -37,6 +37,8 @@ static FILES: &[File] = &[
     file!("plot.js", SCRIPT),
     file!("overview.js", SCRIPT),
     file!("latency.js", SCRIPT),
+    file!("rates.js", SCRIPT),
+    file!("memory.js", SCRIPT),
     file!("lists.js", SCRIPT),
     file!("cluster.js", SCRIPT),
     file!("keys.js", SCRIPT),

@@ -1,59 +1,13 @@
-// The views that are a table: memory, hot keys, clients and settings.
+// The views that are a table: hot keys, clients and settings.
 
 import { ask } from "./api.js";
-import { card, el, empty, field, hint, meter, table, textInput, tiles } from "./dom.js";
-import { bytes, count, exact, keyParameter, keyText, percent, span } from "./format.js";
+import { card, el, empty, field, hint, meter, table, textInput } from "./dom.js";
+import { bytes, count, exact, keyParameter, keyText, span } from "./format.js";
 
 const CLIENTS_SHOWN_MAX = 200;
 
-/** The slab classes that have pages, from the names of `stats slabs` and `stats items`. */
-function slabClasses({ slabs, items }) {
-  const numbers = Object.keys(slabs).flatMap((name) => name.match(/^\d+(?=:chunk_size$)/) ?? []);
-  const classes = numbers.map((number) => ({
-    number,
-    chunk: slabs[`${number}:chunk_size`],
-    pages: slabs[`${number}:total_pages`],
-    bytes: slabs[`${number}:total_chunks`] * slabs[`${number}:chunk_size`],
-    used: slabs[`${number}:used_chunks`] / slabs[`${number}:total_chunks`],
-    items: items[`items:${number}:number`] ?? 0,
-    evicted: items[`items:${number}:evicted`] ?? 0,
-  }));
-  const largest = Math.max(...classes.map((it) => it.bytes));
-  return classes.map((it) => ({ ...it, share: it.bytes / largest }));
-}
-
-export function memory() {
-  const figures = tiles();
-  const classes = table([
-    ["Chunk size", (it) => bytes(it.chunk), "number"],
-    ["Memory", (it) => bytes(it.bytes), "number"],
-    ["", (it) => meter(it.share), "grow"],
-    ["Chunks in use", (it) => percent(it.used), "number"],
-    ["Items", (it) => exact(it.items), "number"],
-    ["Evicted", (it) => exact(it.evicted), "number"],
-    ["Pages", (it) => exact(it.pages), "number"],
-    ["Class", (it) => it.number, "number"],
-  ], "No item has been stored yet.");
-
-  async function refresh() {
-    const stats = await ask("stats?topics=general,slabs,items");
-    const { general, slabs } = stats;
-    const ofLimit = (part) => `${percent(part / general.limit_maxbytes)} of the limit`;
-    figures.show([
-      ["Limit", bytes(general.limit_maxbytes), `${exact(general.slab_global_page_pool)} pages are free`],
-      ["Given to classes", bytes(slabs.total_malloced), ofLimit(slabs.total_malloced)],
-      ["Items", bytes(general.bytes), ofLimit(general.bytes)],
-      ["Index", bytes(general.hash_bytes), ofLimit(general.hash_bytes)],
-    ]);
-    classes.show(slabClasses(stats));
-  }
-
-  const about = "Memory is given out in pages. A class cuts its pages into chunks of one size, and an item takes the smallest that fits.";
-  return { nodes: [figures.node, card("Memory by slab class", about, classes.node)], refresh };
-}
-
 /** A percent-encoded key; for a user, as a link to the key browser. */
-function keyLink(who, key, database) {
+export function keyLink(who, key, database) {
   const text = keyText(key);
   const href = `#keys?db=${database}&key=${keyParameter(text)}`;
   return who.user === null ? el("span", { class: "key" }, text) : el("a", { class: "key", href }, text);

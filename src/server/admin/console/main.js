@@ -9,14 +9,18 @@ import { cluster } from "./cluster.js";
 import { badge, el } from "./dom.js";
 import { keys } from "./keys.js";
 import { latency } from "./latency.js";
-import { clients, hotKeys, memory, settings } from "./lists.js";
+import { clients, hotKeys, settings } from "./lists.js";
+import { bigKeys, memory } from "./memory.js";
 import { overview } from "./overview.js";
+import { rates } from "./rates.js";
 
 const PERIOD_MS = 1000;
 const VIEWS = [
   ["overview", "Overview", overview],
   ["latency", "Latency", latency],
+  ["rates", "Hits and errors", rates],
   ["memory", "Memory", memory],
+  ["bigkeys", "Big keys", bigKeys],
   ["hotkeys", "Hot keys", hotKeys],
   ["clients", "Clients", clients],
   ["cluster", "Cluster", cluster],
