@@ -25,9 +25,6 @@ fn difference(command: RespCommand) -> &'static str {
         Digest => "Of Redis 8.4.",
         DelIfEq => "Of Valkey 9.",
         IncrEx => "Of Redis 8.8.",
-        Incr | Decr | IncrBy | DecrBy => {
-            "Blanks behind a number are ignored: memcached's `decr` leaves them there."
-        }
         IncrByFloat => "Adds exactly; refuses hexadecimal numbers, and those beyond 1.8e308.",
         MSet => "Others may see some of the values before the rest.",
         MSetNx => "Not within `MULTI`; in a cluster as `EXEC`.",

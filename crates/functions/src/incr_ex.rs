@@ -115,7 +115,7 @@ pub(super) fn incr_ex(
     answer: &mut DataWriter<'_>,
 ) -> Outcome {
     let options = Options::read(arguments)?;
-    let old = item.map_or(Some(&b"0"[..]), text).map(<[u8]>::trim_ascii_end);
+    let old = item.map_or(Some(&b"0"[..]), text);
     let is_done = if options.is_decimal {
         let old = old.ok_or(NO_FLOAT)?;
         let sum = options.decimal_sum(old)?;

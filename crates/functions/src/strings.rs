@@ -191,10 +191,7 @@ pub(super) fn incr_by(
     let delta = next_integer(arguments)?;
     let number = match item {
         None => 0,
-        // memcached's decr pads a number that became shorter.
-        Some(item) => {
-            text(item).map(<[u8]>::trim_ascii_end).and_then(integer).ok_or(NOT_AN_INTEGER)?
-        }
+        Some(item) => text(item).and_then(integer).ok_or(NOT_AN_INTEGER)?,
     };
     let number = number.checked_add(delta).ok_or("ERR increment or decrement would overflow")?;
     answer.integer(number);
@@ -213,7 +210,7 @@ pub(super) fn incr_by_float(
     let delta = arguments.next().ok_or(SYNTAX)?;
     let number = match item {
         None => &b"0"[..],
-        Some(item) => text(item).ok_or(NO_FLOAT)?.trim_ascii_end(),
+        Some(item) => text(item).ok_or(NO_FLOAT)?,
     };
     match decimal::sum(number, delta).ok_or(NO_FLOAT)? {
         Some(sum) => {

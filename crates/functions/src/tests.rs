@@ -115,7 +115,11 @@ fn numbers_are_signed_and_never_wrap() {
         &[("5", ":15"), ("-11", ":-1"), ("1x", "-ERR value is not an integer or out of range")],
     );
     answers(Function::IncrBy, None, &[("5", ":5")]);
-    answers(Function::IncrBy, Some("9  "), &[("1", ":10")]);
+    answers(
+        Function::IncrBy,
+        Some("9  "),
+        &[("1", "-ERR value is not an integer or out of range")],
+    );
     answers(
         Function::IncrBy,
         Some("9223372036854775807"),

@@ -43,10 +43,11 @@ impl Shard {
         let version = self.cas_or_next(arithmetic.cas);
 
         let mut at = head;
-        if digits.len() <= text_bytes && !self.is_pinned(head.item) {
-            self.overwrite_number(&head, (digits, text_bytes), version, now);
+        if digits.len() == text_bytes && !self.is_pinned(head.item) {
+            self.overwrite_number(&head, digits, version, now);
         } else {
-            // A longer number is a new item. An item being sent moves, without padding.
+            // A longer number is a new item. A shorter one is not padded with blanks, as memcached may do:
+            // to clients of Redis that would be no number. An item being sent moves.
             let grows = digits.len() > text_bytes;
             let kept = if grows { BINARY_KEY } else { BINARY_KEY | FETCHED | STALE | WON };
             let put = Put {
@@ -107,20 +108,13 @@ impl Shard {
         }
     }
 
-    /// Writes `digits` in the place of a value of `text_bytes` bytes, padded with spaces.
+    /// Writes `digits` in the place of a value of the same length.
     #[inline]
-    fn overwrite_number(
-        &mut self,
-        head: &Head,
-        (digits, text_bytes): (&[u8], usize),
-        version: u64,
-        now: Instant,
-    ) {
+    fn overwrite_number(&mut self, head: &Head, digits: &[u8], version: u64, now: Instant) {
         let start = head.value_offset(self.slab.memory());
         let accessed = self.access_time_used(head, now);
         let memory = self.slab.memory_mut();
         memory[start..start + digits.len()].copy_from_slice(digits);
-        memory[start + digits.len()..start + text_bytes].fill(b' ');
         item::set_version(memory, head.item, version);
         item::set_accessed(memory, head.item, accessed);
     }

@@ -122,14 +122,14 @@ fn what_copies_a_long_value_counts_as_work() {
 }
 
 #[test]
-fn incr_pads_in_place_and_grows_when_longer() {
+fn a_number_is_as_long_as_its_digits() {
     let mut bench = Bench::new();
     bench.set("k", "10");
     match bench.run("k", Operation::Arithmetic(Arithmetic::by(1, true))) {
         Response::Number(number) => assert_eq!(number.value, 9),
         other => panic!("{other:?}"),
     }
-    assert_eq!(bench.get("k").as_deref(), Some("9 "));
+    assert_eq!(bench.get("k").as_deref(), Some("9"));
     assert!(matches!(bench.incr("k", 991), Response::Number(n) if n.value == 1000));
     assert_eq!(bench.get("k").as_deref(), Some("1000"));
 }

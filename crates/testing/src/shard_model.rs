@@ -527,8 +527,7 @@ impl Model {
         let grows = text.len() > old.value.len();
         counters.total_items += u64::from(grows);
         let item = self.items.get_mut(key).expect("it is there");
-        item.value =
-            format!("{text:width$}", width = if grows { 0 } else { old.value.len() }).into();
+        item.value = text.into();
         item.cas = arithmetic.cas.filter(|&cas| cas != 0).map_or(Cas::Fresh, Cas::Exactly);
         item.used = now;
         if grows {

@@ -283,13 +283,12 @@ impl Act<'_> {
                 (number, live, Live { deadline, ..live })
             }
         };
-        // A shorter number is padded, a longer one is a new value.
+        // A longer number is a new value.
         let text = number.to_string();
         if text.len() > before.value.len() {
             after.marks &= Marks::BINARY_KEY_BIT;
         }
-        let digits = format!("{text:width$}", width = before.value.len());
-        after.value = Value::Whole(digits.as_bytes());
+        after.value = Value::Whole(text.as_bytes());
         self.change(after);
         let number = Number {
             value: number,

@@ -346,17 +346,6 @@ impl Pair<'_> {
             ..Arithmetic::by(delta, options & 128 != 0)
         };
         self.execute(&key, Operation::Arithmetic(arithmetic), None);
-        if self.pins.is_empty() {
-            return;
-        }
-        // A number that is being sent is not padded but stored anew.
-        let (inspect, now) = (self.inspect(&key), self.now);
-        if let Response::Hit(hit) = self.shard.execute(&inspect, now)
-            && let Some(item) = self.model.items.get_mut(&key)
-            && hit.value.to_vec() == item.value.trim_ascii_end()
-        {
-            item.value = hit.value.to_vec();
-        }
     }
 
     fn inspect<'k>(&self, key: &'k [u8]) -> Request<'k> {
