@@ -31,6 +31,7 @@ fn difference(command: RespCommand) -> &'static str {
         Lcs => {
             "Values of about 2,000 bytes at most: longer ones would hold up a core. Not within `MULTI`; in a cluster as `EXEC`."
         }
+        BitCount => "`START` without `END` is that of Valkey 8.",
         BitField | BitFieldRo => "At most 2,048 operations at once.",
         Rename | RenameNx | Move => {
             "The value is stored anew before the old one is removed, which needs memory for both. Not \

@@ -5,7 +5,7 @@ use super::{
     CallContext, Change, Item, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX, TOO_LONG, next_integer,
     slice,
 };
-use ringlane_types::call::{Arguments, BitOperation};
+use ringlane_types::call::{Arguments, BitOperation, Call, Function};
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
 
@@ -88,14 +88,18 @@ pub fn combine_bits(operation: BitOperation, combined: &mut Option<Vec<u8>>, val
 /// The positions from one to another of something of a given length.
 type ToRange = fn(i64, i64, usize) -> std::ops::Range<usize>;
 
-/// The bits from `start` to `end` of a value of `length` bytes, as positions of bits. Whether the two count
-/// bytes or bits is the next argument, `[BYTE|BIT]`.
-fn next_bits(
-    (start, end): (i64, i64),
-    range: ToRange,
-    arguments: &mut Arguments<'_>,
-    length: usize,
-) -> Result<std::ops::Range<usize>, Refusal> {
+/// `[START [END [BYTE|BIT]]]`
+#[derive(Clone, Copy)]
+struct Bounds {
+    start: i64,
+    end: Option<i64>,
+    by_bits: bool,
+}
+
+/// The rest of the arguments. Their faults are found in the order in which Valkey finds them.
+fn next_bounds(arguments: &mut Arguments<'_>) -> Result<Bounds, Refusal> {
+    let number = |text| super::integer(text).ok_or(NOT_AN_INTEGER);
+    let (start, end) = (arguments.next().map_or(Ok(0), number)?, arguments.next());
     let by_bits = match arguments.next() {
         None => false,
         Some(unit) if unit.eq_ignore_ascii_case(b"BYTE") => false,
@@ -105,13 +109,29 @@ fn next_bits(
     if arguments.next().is_some() {
         return Err(SYNTAX);
     }
-    Ok(match by_bits {
-        true => range(start, end, 8 * length),
-        false => {
-            let bytes = range(start, end, length);
-            8 * bytes.start..8 * bytes.end
+    Ok(Bounds { start, end: end.map(number).transpose()?, by_bits })
+}
+
+impl Bounds {
+    /// The positions of the bits within them, of a value of `length` bytes.
+    fn bits(self, range: ToRange, length: usize) -> std::ops::Range<usize> {
+        let (start, end) = (self.start, self.end.unwrap_or(-1));
+        if self.by_bits {
+            return range(start, end, 8 * length);
         }
-    })
+        let bytes = range(start, end, length);
+        8 * bytes.start..8 * bytes.end
+    }
+}
+
+/// What is wrong with the arguments of a call that counts or finds bits. That is told before the type of its key.
+pub fn fault_of_bounds(call: &Call<'_>) -> Option<&'static str> {
+    let (arguments, answer) = (&mut { call.arguments }, &mut DataWriter(&mut Vec::new()));
+    match call.function {
+        Function::BitCount => bit_count(arguments, None, answer).err(),
+        Function::BitPos => bit_pos(arguments, None, answer).err(),
+        _ => None,
+    }
 }
 
 /// The bytes that hold these bits, each with the mask of those selected.
@@ -128,21 +148,14 @@ fn masked<'s>(
     })
 }
 
-/// `[START END [BYTE|BIT]]`: how many bits are set.
+/// `[START [END [BYTE|BIT]]]`: how many bits are set.
 pub(super) fn bit_count(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
     answer: &mut DataWriter<'_>,
 ) -> Outcome {
     let value = item.map_or(Value::Whole(b""), |item| item.value);
-    let bits = if arguments.clone().next().is_none() {
-        0..8 * value.len()
-    } else {
-        let start = next_integer(arguments)?;
-        let end = arguments.next().ok_or(SYNTAX)?;
-        let end = super::integer(end).ok_or(NOT_AN_INTEGER)?;
-        next_bits((start, end), range, arguments, value.len())?
-    };
+    let bits = next_bounds(arguments)?.bits(range, value.len());
     answer.integer(ones(&value, bits));
     Ok(Change::Nothing)
 }
@@ -192,15 +205,12 @@ pub(super) fn bit_pos(
         1 => true,
         _ => return Err("ERR The bit argument must be 1 or 0."),
     };
-    let start = arguments.next().map(|start| super::integer(start).ok_or(NOT_AN_INTEGER));
-    let end = arguments.next().map(|end| super::integer(end).ok_or(NOT_AN_INTEGER));
-    let (start, end) = (start.transpose()?, end.transpose()?);
+    let bounds = next_bounds(arguments)?;
     let Some(item) = item else {
         answer.integer(if wants_one { -1 } else { 0 });
         return Ok(Change::Nothing);
     };
-    let ends = (start.unwrap_or(0), end.unwrap_or(-1));
-    let bits = next_bits(ends, clamped_range, arguments, item.value.len())?;
+    let bits = bounds.bits(clamped_range, item.value.len());
     let is_empty = bits.is_empty();
     let behind = 8 * item.value.len() as i64;
     // The first byte and the last one may be selected in part.
@@ -215,7 +225,7 @@ pub(super) fn bit_pos(
     });
     answer.integer(match found {
         Some(position) => position,
-        None if !wants_one && end.is_none() && !is_empty => behind,
+        None if !wants_one && bounds.end.is_none() && !is_empty => behind,
         None => -1,
     });
     Ok(Change::Nothing)

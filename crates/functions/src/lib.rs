@@ -25,7 +25,8 @@ mod incr_ex;
 mod strings;
 mod subsequence;
 
-pub use bits::combine_bits;
+pub use bits::{combine_bits, fault_of_bounds};
+pub use chain::{Chain, Perform};
 pub use decimal::sum as sum_of_decimals;
 pub use strings::range_answer_bytes;
 pub use subsequence::{COMMON_STEPS_MAX, COMMON_TOO_LONG, common_steps, common_subsequence};

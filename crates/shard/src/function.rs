@@ -49,7 +49,7 @@ impl Shard {
             && self.type_of(head) != ValueType::String
             && !takes_any_type(call)
         {
-            return Response::WrongType;
+            return self.refuse_type(call);
         }
         let value_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.slab.memory()));
         if call.function.returns_value() && value_bytes > call.allowance.0 as usize {
@@ -181,6 +181,17 @@ impl Shard {
         self.class_counters[self.slab.class_of(head.item) as usize].delete_hits += 1;
         self.send_to_limbo(request.hash, &head, now);
         Response::Hit(self.hit(&head, now))
+    }
+
+    /// The answer to a call for a string whose key has something else.
+    #[cold]
+    fn refuse_type(&mut self, call: &Call<'_>) -> Response<'_> {
+        let Some(fault) = ringlane_functions::fault_of_bounds(call) else {
+            return Response::WrongType;
+        };
+        self.scratch.answer.clear();
+        ringlane_types::data::DataWriter(&mut self.scratch.answer).error(fault);
+        Response::Data(Data(&self.scratch.answer))
     }
 }
 

@@ -242,7 +242,7 @@ commands! {
     /// Changes a bit of a value.
     SetBit b"SETBIT" 4 "KEY OFFSET 0|1", Write, Keys::FIRST, Each, WRITE_BITS => SetBit;
     /// Counts the bits that are set.
-    BitCount b"BITCOUNT" -2 "KEY [START END [BYTE|BIT]]", Read, Keys::FIRST, Each, READ_BITS => BitCount;
+    BitCount b"BITCOUNT" -2 "KEY [START [END [BYTE|BIT]]]", Read, Keys::FIRST, Each, READ_BITS => BitCount;
     /// Finds the first bit that is set, or is not.
     BitPos b"BITPOS" -3 "KEY 0|1 [START [END [BYTE|BIT]]]", Read, Keys::FIRST, Each, READ_BITS => BitPos;
     /// Combines values bit by bit and stores the result.
