@@ -133,6 +133,7 @@ fn what_is_no_array_of_strings_ends_the_connection_with_a_reason() {
         (b"*1\r\n:1\r\n", "expected '$', got ':'"),
         (b"*1\r\n$-5\r\n", "invalid bulk length"),
         (b"*1\r\n$abc\r\n", "invalid bulk length"),
+        (b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$2000000000\r\n", "invalid bulk length"),
         (b"*2\r\n$3\r\nGET\r\n$+1\r\na\r\n", "invalid bulk length"),
         (b"*2\r\n$3\r\nGET\r\n$00000000001\r\na\r\n", "invalid bulk length"),
         (b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$99999999999\r\n", "invalid bulk length"),

@@ -22,6 +22,9 @@ pub(super) struct Arrival {
     words_left: u32,
 }
 
+/// No node takes a longer value, so one is not even skipped.
+const WORD_BYTES_MAX: usize = 1 << 30;
+
 /// Where the bits of [`Words::unfit`] stand.
 const UNFIT_SHIFT: u32 = 30;
 const _: () = assert!(WORDS_MAX < 1 << UNFIT_SHIFT);
@@ -139,7 +142,7 @@ pub(super) fn word_length(input: &[u8]) -> Result<Option<(usize, usize)>, Refusa
         None if line.len() < LENGTH_LINE_BYTES_MAX && memchr::memchr(b'\n', line).is_none() => {
             Ok(None)
         }
-        None => Err("ERR Protocol error: invalid bulk length".into()),
-        length => Ok(length),
+        Some(length @ (..=WORD_BYTES_MAX, _)) => Ok(Some(length)),
+        _ => Err("ERR Protocol error: invalid bulk length".into()),
     }
 }
