@@ -168,6 +168,40 @@ fn random_commands_are_answered_as_by_redis() {
     });
 }
 
+/// Commands that depend on other keys than their own, or on all.
+const DEPENDENT: &[&str] = &[
+    "RENAME KEY KEY",
+    "RENAMENX KEY KEY",
+    "COPY KEY KEY",
+    "COPY KEY KEY DB NUMBER REPLACE",
+    "MOVE KEY NUMBER",
+    "MSETNX KEY VALUE KEY VALUE",
+    "BITOP XOR KEY KEY KEY",
+    "BITOP AND KEY KEY KEY KEY",
+    "LCS KEY nothing LEN",
+    "BLPOP KEY KEY KEY 0",
+    "BZPOPMAX KEY KEY 0",
+    "DBSIZE",
+];
+
+#[test]
+fn commands_that_depend_on_others_are_answered_as_by_redis_in_transactions() {
+    const STRINGS: &[&str] = &["SET KEY VALUE", "GET KEY", "APPEND KEY VALUE", "DEL KEY"];
+    const DATABASES: &[&str] = &["SELECT 0", "SELECT 1", "SWAPDB 1 NUMBER", "FLUSHDB"];
+    compare_with_redis(300, |random| {
+        let kinds = [FORMS, FORMS, STRINGS, STRINGS, DEPENDENT, DEPENDENT, DEPENDENT, DATABASES];
+        let mut lines = vec![random.line(&["MULTI"])];
+        for _ in 0..random.below(20) {
+            let forms = kinds[random.below(kinds.len() as u64) as usize];
+            lines.push(random.line(forms));
+        }
+        // Their elements come in any order.
+        lines.retain(|line| !["SMEMBERS", "HGETALL"].contains(&line[0].as_str()));
+        lines.push(random.line(&["EXEC"]));
+        lines
+    });
+}
+
 #[test]
 fn long_commands_are_answered_as_by_redis_alone_and_in_transactions() {
     compare_with_redis(60, |random| {

@@ -545,5 +545,7 @@ fn what_is_switched_off_is_refused() {
     for command in ["KEYS *", "SCAN 0", "FLUSHALL", "FLUSHDB"] {
         let answer = connection.ask(command);
         assert!(answer[0].starts_with("-NOPERM "), "{command}: {answer:?}");
+        let within = ["MULTI", command, "EXEC"].map(|line| connection.ask(line));
+        assert_eq!(within[2][1..], answer);
     }
 }

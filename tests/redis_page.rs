@@ -27,17 +27,17 @@ fn difference(command: RespCommand) -> &'static str {
         IncrEx => "Of Redis 8.8.",
         IncrByFloat => "Adds exactly; refuses hexadecimal numbers, and those beyond 1.8e308.",
         MSet => "Others may see some of the values before the rest.",
-        MSetNx => "Not within `MULTI`; in a cluster as `EXEC`.",
+        MSetNx => "Within `MULTI` at most 1,024 keys. In a cluster as `EXEC`.",
         Lcs => {
-            "Values of about 2,000 bytes at most: longer ones would hold up a core. Not within `MULTI`; in a cluster as `EXEC`."
+            "Values of about 2,000 bytes at most: longer ones would hold up a core. In a cluster as `EXEC`."
         }
         BitCount => "`START` without `END` is that of Valkey 8.",
         BitField | BitFieldRo => "At most 2,048 operations at once.",
         Rename | RenameNx | Move => {
-            "The value is stored anew before the old one is removed, which needs memory for both. Not \
-             within `MULTI`; in a cluster as `EXEC`."
+            "The value is stored anew before the old one is removed, which needs memory for both. \
+             In a cluster as `EXEC`."
         }
-        Copy | BitOp => "Not within `MULTI`; in a cluster as `EXEC`.",
+        Copy | BitOp => "In a cluster as `EXEC`.",
         Dump => {
             "A form of our own, which keeps memcached's client flags. Values of 4 MiB at most: their hash \
              is computed at once."
@@ -68,13 +68,16 @@ fn difference(command: RespCommand) -> &'static str {
              after it."
         }
         SwapDb => "Not in a cluster.",
-        Publish | SPublish => "In a cluster it counts the subscribers of this node only.",
+        Publish | SPublish => {
+            "In a cluster it counts the subscribers of this node only. Who has subscribed itself gets the message behind the answer, as since Redis 7.2."
+        }
         Subscribe | PSubscribe | SSubscribe => {
             "Names have at most 512 bytes. Who is further behind than `--subscriber-queue` is closed."
         }
         BLPop | BRPop | BZPopMin | BZPopMax => {
-            "Not within `MULTI`, nor in a cluster. Waits end up to a quarter of a second late."
+            "Not in a cluster. Waits end up to a quarter of a second late."
         }
+        Multi => "Within `MULTI` it has the transaction discarded, as in Valkey 8.",
         Exec => "In a cluster transactions need keys of one `{tag}`: [see above](#transactions).",
         Watch => "Compares what is there: a key that came and went again has not changed.",
         Auth | Hello => "Not within `MULTI`. Users are those of `--auth-file`.",

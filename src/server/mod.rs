@@ -297,6 +297,9 @@ fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>)>) {
     if config.auth_file.is_some() {
         engine.check_rights();
     }
+    if !config.permissions.flush {
+        engine.forbid_flushes();
+    }
     engine.finishing.hides_cas = !config.permissions.cas;
     engine.finishing.prefixes = config.prefix_delimiter.map(|delimiter| {
         let mut prefixes = PrefixCounters::new(delimiter);

@@ -229,6 +229,11 @@ fn no_detour_leads_to_keys_channels_or_databases_of_others() {
         ("MULTI, SELECT 1, SET own 1, EXEC", "+OK +QUEUED +QUEUED *2 +OK +OK"),
         ("SELECT 2, MULTI, SELECT 2", "-NOPERM +OK -NOPERM"),
         ("SELECT 1, MOVE own 2, COPY own own DB 2, MOVE own 0", "+OK -NOPERM -NOPERM :1"),
+        ("MULTI, SET own2 1, MOVE own2 2, EXEC, EXISTS own2", "+OK +QUEUED +QUEUED -NOPERM :0"),
+        (
+            "MULTI, RENAME own other, FLUSHDB, DBSIZE, ACL USERS",
+            "+OK -NOPERM -NOPERM -NOPERM -NOPERM",
+        ),
         ("SCAN 0, RANDOMKEY, FLUSHDB, SWAPDB 0 1", "-NOPERM -NOPERM -NOPERM -NOPERM"),
         (
             "PUBLISH own a, PUBLISH a own, SUBSCRIBE own a, PSUBSCRIBE *",

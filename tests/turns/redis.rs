@@ -118,6 +118,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
             (1, "MULTI; DEL {names}; EXEC"),
             (1, "MULTI; MGET {keys}; EXEC"),
             (1, "MULTI; MSET {pairs}; EXEC"),
+            (FEW, "MULTI; COPY long other REPLACE; BITOP NOT other long; DBSIZE; EXEC"),
             (FEW, "MULTI; APPEND long {part}; DIGEST long; EXEC"),
             (FEW, "MULTI; GET million; GET million; BITCOUNT long; BITCOUNT long; EXEC"),
         ],

@@ -154,6 +154,17 @@ impl Engine {
         rights.check_key(request.key, KeyUse::of(categories))
     }
 
+    /// Refuses a step within a transaction that the user of a connection may not take.
+    pub(crate) fn authorize_step(
+        &mut self,
+        session: &Session,
+        (step, reply): (&mut Step<'_>, &Reply<'_>),
+    ) -> Result<(), Denial> {
+        let Some(user) = &session.user else { return Ok(()) };
+        let Some(rights) = user.limited_rights() else { return Ok(()) };
+        self.check_step(rights, step).inspect_err(|denial| self.denials.note(user, reply, *denial))
+    }
+
     fn check_step(&self, rights: &Rights, step: &mut Step<'_>) -> Result<(), Denial> {
         match step {
             Step::Request { request, reply, .. } | Step::StoreHeader { request, reply, .. } => {

@@ -44,7 +44,8 @@ impl Engine {
         // What was published before comes before the end of the subscription.
         self.deliver(session, out);
         let is_publish = matches!(command, ChannelCommand::Publish { .. });
-        if session.has_messages && !is_publish {
+        // But nothing comes between the answers of a transaction.
+        if session.has_messages && !is_publish && !session.is_in_transaction() {
             return false;
         }
         if !is_publish {
@@ -57,6 +58,8 @@ impl Engine {
                     coordinator.publish(publication, turn);
                 });
                 self.publish(session, form, publication, out, outbox);
+                // As since Redis 7.2, who has subscribed itself gets the message behind the answer.
+                self.deliver(session, out);
                 return true;
             }
             ChannelCommand::Subscribe(kind, name) => {
@@ -99,7 +102,7 @@ impl Engine {
             let has = |id| ChannelKind::ALL.iter().any(|kind| pubsub.count(id, *kind) > 0);
             let has_subscribed = session.subscriber.is_some_and(has);
             decoder.note_subscriptions(has_subscribed);
-            if !has_subscribed && !self.is_tracking(session) {
+            if !has_subscribed && !session.has_messages && !self.is_tracking(session) {
                 self.forget_subscriber(session);
             }
         }
@@ -169,8 +172,6 @@ impl Engine {
         let here = self.pubsub.publish(kind, channel, message);
         let work = here / MESSAGES_PER_REQUEST + self.pubsub.pattern_requests();
         session.spend(work);
-        // As in Redis, who has subscribed itself gets the message before the answer.
-        self.deliver(session, out);
         let slot = slot_of(channel);
         // Asked once: others subscribe meanwhile.
         let others: Vec<u32> = (0..self.config.core_count)

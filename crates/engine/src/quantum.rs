@@ -15,6 +15,12 @@ pub(crate) fn of_input(bytes: usize) -> u32 {
     (bytes / INPUT_BYTES) as u32
 }
 
+/// What a command of this length counts if each of its words may be a request.
+pub(crate) fn of_words(bytes: usize) -> u32 {
+    const WORD_BYTES: usize = 16;
+    (bytes / WORD_BYTES) as u32
+}
+
 /// What a command without a key counts, besides the request, by its length and that of its answer.
 pub(crate) fn of_answer(command_bytes: usize, answer_bytes: usize) -> u32 {
     1 + of_input(command_bytes) + (answer_bytes / ANSWER_BYTES) as u32

@@ -196,7 +196,7 @@ impl Engine {
         session: &mut Session,
         input: &[u8],
         at: &mut usize,
-        context: &Context<'_>,
+        context: &Context<'b>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'b>> {

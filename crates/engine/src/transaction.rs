@@ -21,9 +21,10 @@
 //! short one on keys of one core needs no locks: it is one slice.
 //!
 //! RENAME and its like depend on values: `transfer` tells how they travel. `flush` is about FLUSHALL and SWAPDB,
-//! `clustered` about clusters, `lone` about single commands that take long.
+//! `script` about any of these among other commands, `clustered` about clusters, `lone` about single commands that
+//! take long.
 //!
-//! Refused: locking whole cores, which is simpler but lets two transactions never run side by side;
+//! Refused: always locking whole cores, which is simpler but lets two transactions never run side by side;
 //! collecting votes from all cores at once, which deadlocks or has to try again.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,23 +37,26 @@ use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Database;
-use ringlane_types::request::{Get, Operation, Request, Response};
-use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::time::Instant;
 use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
 
 mod clustered;
 pub(crate) mod execution;
 mod flush;
+mod locking;
 pub(crate) mod locks;
 mod lone;
 mod messages;
 mod performing;
+mod script;
 mod transfer;
 
 use clustered::{Asking, Replicating};
 use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
+use script::{Script, Scripted};
 use transfer::Transfer;
 
 /// Requests up to which a part is performed at once, without locks if it is the only one.
@@ -84,6 +88,8 @@ pub struct Transaction {
     transfer: Option<Box<Transfer>>,
     /// It has no requests, but does this to all keys.
     on_all_keys: Option<OnAllKeys>,
+    /// The order of its requests, if that matters between cores.
+    script: Option<Box<Script>>,
     verdict: Verdict,
     /// Bytes that its answers may have, and what they are expected to have at most.
     room: usize,
@@ -112,6 +118,7 @@ struct Part {
     answers: Messages,
     /// What a transfer changes here.
     changes: Messages,
+    scripted: Scripted,
     /// In a cluster.
     asking: Asking,
     /// Where its next answer begins that was not written yet.
@@ -124,6 +131,8 @@ enum Phase {
     Locking,
     /// and reads their values, if it depends on them.
     Reading,
+    /// At the top: goes where its script leads.
+    Following,
     /// On its way down: performs the part that is due.
     Performing,
     /// On its way down: unlocks the keys of that part.
@@ -168,6 +177,8 @@ pub(crate) struct Transactions {
     noted_flushes: BTreeMap<Database, Instant>,
     /// Databases that have changed places.
     databases: DatabaseMap,
+    /// No client may flush.
+    forbids_flushes: bool,
 }
 
 impl Transactions {
@@ -180,6 +191,7 @@ impl Transactions {
             is_closed: false,
             noted_flushes: BTreeMap::new(),
             databases: DatabaseMap::default(),
+            forbids_flushes: false,
         }
     }
 
@@ -210,6 +222,7 @@ impl Transaction {
             unfinished: None,
             transfer: None,
             on_all_keys: None,
+            script: None,
             verdict: Verdict::Performed,
             room: 0,
             expected_bytes: 0,
@@ -231,10 +244,15 @@ impl Transaction {
 
     /// Adds a request for core `core`.
     fn push(&mut self, core: u32, request: &Request<'_>) {
+        let hash = self.script.as_ref().map(|script| script.databases.stored_hash(request.hash));
         let part = self.part(core);
-        part.requests.push_request(request);
+        part.requests.push_request(&Request { hash: hash.unwrap_or(request.hash), ..*request });
         part.may_take_long |=
             matches!(&request.operation, Operation::Call(call) if call.goes_through_elements());
+        let end = part.requests.count();
+        if let Some(script) = &mut self.script {
+            script.extend(core, end);
+        }
     }
 
     fn part(&mut self, core: u32) -> &mut Part {
@@ -279,11 +297,13 @@ impl Transaction {
             part.answers = Messages::default();
             (part.locked, part.read) = (0, 0);
         }
+        self.rewind();
     }
 
     /// Whether it fits into one slice of one core, which nobody can interrupt.
     fn is_short(&self) -> bool {
         !self.transfer.as_ref().is_some_and(|transfer| transfer.is_comparison())
+            && self.script.is_none()
             && self.parts.len() == 1
             && !self.parts[0].may_take_long
             && self.parts[0].requests.count() <= SLICE
@@ -314,7 +334,8 @@ impl Transaction {
             if self.verdict == Verdict::Performed {
                 self.resolve_transfer();
             }
-            self.enter(Phase::Performing);
+            let follows = self.verdict == Verdict::Performed && self.script.is_some();
+            self.enter(if follows { Phase::Following } else { Phase::Performing });
         }
         self.parts[self.due].core
     }
@@ -325,8 +346,11 @@ impl Transaction {
 
     /// Bytes that it holds.
     fn bytes(&self) -> usize {
-        let held = |part: &Part| part.requests.bytes() + part.answers.bytes() + part.asking.bytes();
-        self.parts.iter().map(held).sum()
+        let held = |Part { requests, answers, asking, scripted, .. }: &Part| {
+            requests.bytes() + answers.bytes() + asking.bytes() + scripted.bytes()
+        };
+        let script = self.script.as_ref().map_or(0, |script| script.bytes());
+        script + self.parts.iter().map(held).sum::<usize>()
     }
 
     /// Whether it has come home.
@@ -343,7 +367,9 @@ impl Engine {
                 self.transactions.replicating.accept(transaction);
             }
             Phase::Locking => self.transactions.locking.push_back(transaction),
-            Phase::Performing => self.transactions.performing.push_back(transaction),
+            Phase::Following | Phase::Performing => {
+                self.transactions.performing.push_back(transaction);
+            }
             phase => unreachable!("{phase:?} begins where the phase before it ends"),
         }
     }
@@ -448,11 +474,18 @@ impl Engine {
                 transaction.pause_if_long(budget)?;
             }
             transaction.combine(budget)?;
+            transaction.estimate(self.config.shard.item_bytes_max as usize, budget)?;
             let core = transaction.climb();
             let changes = transaction.parts.iter().map(|part| part.changes.bytes());
             let copied = quantum::of_input(changes.sum());
             let work = transaction.transfer.as_ref().map_or(0, |transfer| transfer.work);
             *budget = budget.saturating_sub(work + copied);
+            if core != self.config.core {
+                return Ok(core);
+            }
+        }
+        if transaction.phase == Phase::Following {
+            let core = self.follow_script(transaction, now, budget)?;
             if core != self.config.core {
                 return Ok(core);
             }
@@ -463,9 +496,10 @@ impl Engine {
             let mut outcome = Ok(());
             match (transaction.verdict, &transaction.transfer, transaction.on_all_keys) {
                 (Verdict::Performed, _, Some(what)) => self.perform_on_all_keys(what),
-                (Verdict::Performed, None, _) => {
-                    outcome = self.perform_part(transaction, now, budget)
-                }
+                (Verdict::Performed, None, _) => match &transaction.script {
+                    Some(script) => self.rearrange_databases(&script.databases),
+                    None => outcome = self.perform_part(transaction, now, budget),
+                },
                 (Verdict::Performed, Some(_), _) => self.make_changes(transaction, now),
                 _ => {}
             }
@@ -484,81 +518,6 @@ impl Engine {
         transaction.due -= 1;
         transaction.enter(Phase::Performing);
         Ok(transaction.parts[transaction.due].core)
-    }
-
-    /// Locks the keys of a part, compares the watched ones, and adds up how long the answers may be.
-    fn lock_part(
-        &mut self,
-        transaction: &mut Transaction,
-        now: Instant,
-        budget: &mut u32,
-    ) -> Result<(), Pause> {
-        let needs_locks = !transaction.is_short();
-        let client = transaction.client;
-        let part = &mut transaction.parts[transaction.due];
-        while let Some((message, next)) = part.requests.at(transaction.position) {
-            if needs_locks && *budget == 0 {
-                return Err(Pause::Turn);
-            }
-            *budget = budget.saturating_sub(1);
-            let request = decoded(message, &self.transactions.databases);
-            let locks = &mut self.transactions.locks;
-            if !needs_locks && !locks.admit(request.hash, client) {
-                (transaction.position, transaction.number, transaction.expected_bytes) = (0, 0, 0);
-                transaction.expected = Expected::default();
-                return Err(Pause::Locked);
-            }
-            if needs_locks {
-                if !locks.take(request.hash, client) {
-                    return Err(Pause::Locked);
-                }
-                part.locked = next;
-            }
-            if let Some(watched) = part.watched.get(transaction.number) {
-                if self.look_at(&request, now).map(|(seen, _)| seen) != *watched {
-                    transaction.verdict = Verdict::Changed;
-                    return Ok(());
-                }
-            } else if !transaction.is_lone {
-                let most = self.config.shard.item_bytes_max as usize;
-                let held = || self.look_at(&request, now).map_or(0, |(_, bytes)| bytes);
-                let value_bytes =
-                    transaction.expected.value_bytes((&request, message.len()), most, held);
-                transaction.expected_bytes += SHORT_ANSWER_BYTES + request.key.len() + value_bytes;
-            }
-            transaction.position = next;
-            transaction.number += 1;
-        }
-        Ok(())
-    }
-
-    /// The CAS token and deadline of the item with a request's key, and the length of its value.
-    fn look_at(&mut self, request: &Request<'_>, now: Instant) -> Option<((u64, Deadline), usize)> {
-        let request = Request { operation: Operation::Get(Get::INSPECT), ..*request };
-        match self.shard.execute(&request, now) {
-            Response::Hit(hit) => Some(((hit.cas, hit.deadline), hit.value_bytes as usize)),
-            _ => None,
-        }
-    }
-
-    /// Unlocks the keys of a part, as far as they are locked.
-    fn unlock_part(
-        &mut self,
-        transaction: &mut Transaction,
-        budget: &mut u32,
-    ) -> Result<(), Pause> {
-        let part = &transaction.parts[transaction.due];
-        while transaction.position < part.locked {
-            if *budget == 0 {
-                return Err(Pause::Turn);
-            }
-            *budget -= 1;
-            let (message, next) = part.requests.at(transaction.position).expect("it was locked");
-            let request = decoded(message, &self.transactions.databases);
-            self.transactions.locks.give_back(request.hash, transaction.client);
-            transaction.position = next;
-        }
-        Ok(())
     }
 }
 

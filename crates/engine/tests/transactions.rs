@@ -21,6 +21,8 @@ use ringlane_types::request::{Consistency, Request};
 
 #[path = "transactions/flushes.rs"]
 mod flushes;
+#[path = "transactions/scripts.rs"]
+mod scripts;
 
 const CORES: u32 = 3;
 /// Steps after which everybody must be done.

@@ -19,6 +19,7 @@ use ringlane_types::time::{Deadline, Instant};
 
 mod bitfield;
 mod bits;
+mod chain;
 mod decimal;
 mod expiry;
 mod incr_ex;

@@ -16,8 +16,13 @@ use crate::time::Deadline;
 use crate::wire::{Reader, Writer};
 
 mod expected;
+mod link;
 
 pub use expected::{Expected, SHORT_ANSWER_BYTES};
+pub use link::{Link, LinkKind};
+
+/// The code of the first role that is a link.
+const FIRST_LINK: u8 = 16;
 
 /// Most steps of a transaction: all are performed in one turn.
 pub const STEPS_MAX: usize = 512;
@@ -37,6 +42,8 @@ pub enum Role {
     /// The same for a store of what the key of the step before it has, with flags and deadline. If that is
     /// nothing, or the store's condition fails, the transaction ends here.
     Copy,
+    /// It is part of a command that depends on values. If it finds no memory the whole transaction is undone.
+    Link(Link),
 }
 
 /// One request of a transaction.
@@ -56,6 +63,7 @@ impl<'b> TransactionStep<'b> {
             Role::Command => (0, None),
             Role::Required => (1, None),
             Role::Copy => (4, None),
+            Role::Link(link) => (FIRST_LINK + link.code(), None),
             Role::Condition(seen) => (2 + u8::from(seen.is_some()), seen),
         };
         let bytes = codec::encoded_request_bytes(&request);
@@ -83,7 +91,10 @@ impl<'b> TransactionStep<'b> {
             2 => Role::Condition(None),
             3 => Role::Condition(Some((reader.u64()?, Deadline::from_millis(reader.u64()?)))),
             4 => Role::Copy,
-            _ => return Err(CodecError::Unknown),
+            code => {
+                let link = code.checked_sub(FIRST_LINK).and_then(Link::from_code);
+                Role::Link(link.ok_or(CodecError::Unknown)?)
+            }
         };
         let request = codec::decode_request(reader.rest())?;
         match steps_of(&request.operation) {
@@ -171,6 +182,7 @@ mod tests {
         for role in [Role::Command, Role::Required, Role::Copy]
             .into_iter()
             .chain([None, seen].map(Role::Condition))
+            .chain(Link::all().map(Role::Link))
         {
             let steps = written(role, Operation::Store(Store::set(b"value")));
             let read: Vec<_> = TransactionStep::read_all(&steps).map(Result::unwrap).collect();

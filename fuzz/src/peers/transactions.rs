@@ -3,7 +3,7 @@
 use ringlane_cluster::message::Entry;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::key::hash_tag;
-use ringlane_types::transaction::{Role, TransactionStep};
+use ringlane_types::transaction::{Link, Role, TransactionStep};
 
 use super::*;
 
@@ -27,6 +27,8 @@ impl Core {
             let request =
                 Request { key: key.bytes, hash, operation: self.operation(value, choices) };
             let role = choices.pick(&[Role::Command, Role::Required, Role::Copy, Role::Condition(None)]);
+            let link = Link::all().nth(usize::from(choices.byte() % 64));
+            let role = link.map_or(role, Role::Link);
             TransactionStep { role, request }.write(&mut steps);
         }
         steps

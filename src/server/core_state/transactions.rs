@@ -34,6 +34,10 @@ impl CoreState {
             let (to, databases) = (ReplyTo { token, sequence }, *self.engine.databases());
             return transaction.answer_lone(databases, |response| self.complete(to, response));
         }
+        if let flushes @ 1.. = transaction.flushes() {
+            self.counters.cmd_flush += flushes as u64;
+            self.node.set_flushed_at(self.now);
+        }
         // Whoever has left meanwhile gets no answer.
         if let Some(connection) = self.connection(token)
             && connection.session.is_transaction_away()

@@ -149,7 +149,7 @@ impl TagState {
 impl Part {
     fn steps(&self) -> impl Iterator<Item = TransactionStep<'_>> {
         self.requests.iter().enumerate().map(|(number, message)| TransactionStep {
-            role: self.watched.get(number).map_or(Role::Command, |seen| Role::Condition(*seen)),
+            role: self.role(number),
             request: codec::decode_request(message).expect(OWN),
         })
     }
@@ -208,6 +208,7 @@ impl Engine {
         let parts = &transaction.parts;
         let may_split = may_split && self.splits_transactions;
         let may_split = may_split && parts.iter().all(|part| part.watched.is_empty());
+        let may_split = may_split && transaction.script.as_ref().is_none_or(|it| !it.joins_tags);
         if parts.len() > 1 && !may_split {
             return Some(SEVERAL_SLOTS);
         }
@@ -359,7 +360,8 @@ impl Engine {
 }
 
 impl Transaction {
-    fn fail(&mut self, error: &[u8]) {
+    /// Has it be answered with this error.
+    pub(super) fn fail(&mut self, error: &[u8]) {
         (self.verdict, self.failure) = (Verdict::Failed, encoded(&Response::Data(Data(error))));
     }
 

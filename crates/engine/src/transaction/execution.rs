@@ -6,22 +6,19 @@
 use std::mem;
 
 mod answers;
+mod dependent;
+mod planning;
 
-use super::transfer::{COMPARED_BYTES_MAX, Transfer};
-use super::{Transaction, Verdict};
-use crate::adjusting::limit_deadline;
-use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming, quantum};
+use super::transfer::{COMPARED_BYTES_MAX, Transfer, event_of};
+use super::{Phase, Transaction, Verdict};
+use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming};
 use ringlane_protocol::pipeline::Claim;
-use ringlane_protocol::resp::{
-    Collected, RespCommand, RespDecoder, RespForm, TransactionCommand, Watched,
-};
-use ringlane_protocol::{Context, Decoder, Output, Reply, ReplyForm, Step};
+use ringlane_protocol::resp::{Collected, RespDecoder, RespForm, TransactionCommand, Watched};
+use ringlane_protocol::{Context, Decoder, Output, Reply, ReplyForm};
 use ringlane_types::call::Arguments;
-use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::key_event::KeyEvent;
-use ringlane_types::request::{Get, ItemRef, Operation, Request, Store, Value};
+use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Bytes of answers that a transaction may have without asking what it needs.
@@ -48,6 +45,8 @@ pub(crate) struct Execution {
     now: Instant,
     /// Its conditions are planned.
     has_conditions: bool,
+    /// A command that is planned looks at keys only when its answer is due.
+    has_looked: bool,
     /// The list of answers is begun.
     is_begun: bool,
     /// How far the commands have been planned, or answered.
@@ -227,12 +226,7 @@ impl Engine {
                 let ttl = self.config.default_ttl;
                 let deadline =
                     ttl.map_or(Deadline::NEVER, |ttl| Deadline::at(context.now.after(ttl)));
-                let event = match form.command {
-                    RespCommand::Rename | RespCommand::RenameNx => KeyEvent::RenameTo,
-                    RespCommand::Move => KeyEvent::MoveTo,
-                    RespCommand::Copy => KeyEvent::CopyTo,
-                    _ => KeyEvent::Set,
-                };
+                let event = event_of(form.command);
                 transfer = Some(Box::new(Transfer::new((asked.kind, event), target, deadline)));
                 (Purpose::Transfer, asked.sources.0.to_vec(), 0, Vec::new())
             }
@@ -264,6 +258,7 @@ impl Engine {
             database: decoder.database(),
             now: context.now,
             has_conditions: false,
+            has_looked: false,
             is_begun: false,
             position: 0,
             stage: Stage::Planning(Box::new(transaction)),
@@ -276,7 +271,7 @@ impl Engine {
     pub(crate) fn go_on_with_transaction<'b>(
         &mut self,
         session: &mut Session,
-        context: &Context<'_>,
+        context: &Context<'b>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'b>> {
@@ -371,6 +366,10 @@ impl Engine {
             Stage::Planning(transaction) | Stage::AwaitingRoom(transaction, _) => transaction,
             stage => unreachable!("{stage:?} has begun"),
         };
+        if transaction.verdict == Verdict::Failed {
+            transaction.enter(Phase::Done);
+            return execution.come_home(transaction);
+        }
         transaction.start(room);
         let here = self.config.core;
         let Some(core) = transaction.first_core() else {
@@ -390,113 +389,6 @@ impl Engine {
         }
         outbox.transact(core, transaction);
     }
-
-    /// Decodes what is to be done. False if that goes on in another turn.
-    fn plan(
-        &mut self,
-        execution: &mut Execution,
-        session: &mut Session,
-        context: &Context<'_>,
-    ) -> bool {
-        while session.quantum > 0 {
-            let before = execution.bytes();
-            if !execution.has_conditions {
-                execution.has_conditions = !self.plan_condition(execution, context);
-            } else if !self.plan_command(execution, session, context) {
-                return true;
-            }
-            let copied = execution.bytes() - before;
-            session.spend(1 + quantum::of_input(copied));
-            self.traffic.of_users += 1;
-        }
-        false
-    }
-
-    /// Adds the next condition of a transaction. False if there are no more.
-    fn plan_condition(&self, execution: &mut Execution, context: &Context<'_>) -> bool {
-        let Execution { purpose, commands, watched, database, position, stage, .. } = execution;
-        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
-        match purpose {
-            Purpose::Watch | Purpose::Transfer => return false,
-            Purpose::Execute => {
-                let Some(Watched { key, hash, seen }) = watched.pop() else { return false };
-                let request = Request { key: &key, hash, operation: Operation::Get(Get::INSPECT) };
-                transaction.expect(self.owner(&request), &request, seen);
-            }
-            Purpose::StoreIfNone => {
-                let Some(key) = take_word(commands, position) else {
-                    *position = 0;
-                    return false;
-                };
-                take_word(commands, position).expect("pairs");
-                let request = inspection(key, *database, context);
-                transaction.expect(self.owner(&request), &request, None);
-            }
-        }
-        true
-    }
-
-    /// Adds what the next command does. False if there are no more.
-    fn plan_command(
-        &mut self,
-        execution: &mut Execution,
-        session: &mut Session,
-        context: &Context<'_>,
-    ) -> bool {
-        let Execution { purpose, form, commands, database, position, stage, .. } = execution;
-        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
-        let mut request = if *purpose == Purpose::Execute {
-            let decoder = resp(&mut session.decoder);
-            match decoder.next_collected(&commands[*position..], context) {
-                Step::Request { consumed, request, reply, .. } => {
-                    *position += consumed;
-                    if form.is_tracked() && reads(&reply) {
-                        self.note_read(session, request.key);
-                    }
-                    request
-                }
-                Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => {
-                    *position += consumed;
-                    return true;
-                }
-                Step::Incomplete => {
-                    assert_eq!(*position, commands.len(), "collected as whole commands");
-                    // What it chooses holds once it is performed.
-                    decoder.select(*database);
-                    return false;
-                }
-                step => unreachable!("no transaction has {step:?}"),
-            }
-        } else {
-            let Some(key) = take_word(commands, position) else {
-                return *purpose == Purpose::Transfer && transaction.look_at_target();
-            };
-            let mut request = inspection(key, *database, context);
-            if *purpose == Purpose::Transfer {
-                if form.is_tracked() {
-                    self.note_read(session, key);
-                }
-                transaction.read_value(self.owner(&request), key, request.hash);
-                return true;
-            }
-            if *purpose == Purpose::StoreIfNone {
-                let value = take_word(commands, position).expect("pairs");
-                let store = Store { refusal_removes: false, ..Store::set(value) };
-                request.operation = Operation::Store(store);
-            }
-            request
-        };
-        if let Some(ttl) = self.config.default_ttl {
-            limit_deadline(&mut request.operation, Deadline::at(context.now.after(ttl)));
-        }
-        transaction.push(self.owner(&request), &request);
-        true
-    }
-}
-
-/// Whether a command only reads.
-fn reads(reply: &Reply<'_>) -> bool {
-    matches!(reply.form, ReplyForm::Resp(form) if form.command.spec().command.access_max == Access::Read)
 }
 
 /// An output for a client that wants no answers.

@@ -100,25 +100,43 @@ impl Engine {
 
     /// Does what there is to do here to all keys, and opens this core again.
     pub(super) fn perform_on_all_keys(&mut self, what: OnAllKeys) {
-        let noted = &mut self.transactions.noted_flushes;
         match what {
             OnAllKeys::Flush(databases, Begins::At(at)) => {
+                let noted = &mut self.transactions.noted_flushes;
                 return noted.extend(databases.iter().map(|database| (database, at)));
             }
-            OnAllKeys::Flush(databases, begins) => {
-                if begins == Begins::Now {
-                    noted.retain(|database, _| !databases.contains(*database));
-                }
+            OnAllKeys::Flush(databases, Begins::Now) => self.flush_now(databases),
+            OnAllKeys::Flush(databases, Begins::AsNoted) => {
                 self.shard.flush(self.transactions.databases.stored_in(databases));
             }
             OnAllKeys::Swap(databases) => {
-                self.transactions.databases.swap(databases);
-                // Every core does this for its own clients, before any of them can read again.
-                self.pubsub.invalidate_all();
+                let mut order = DatabaseMap::default();
+                order.swap(databases);
+                self.rearrange_databases(&order);
             }
         }
-        self.note_adjustments();
         self.transactions.is_closed = false;
+    }
+
+    /// Flushes databases here, in place of flushes that are due later.
+    pub(super) fn flush_now(&mut self, databases: Databases) {
+        self.transactions.noted_flushes.retain(|database, _| !databases.contains(*database));
+        self.shard.flush(self.transactions.databases.stored_in(databases));
+    }
+
+    /// Gives each database the keys of the one that `order` names for it.
+    pub(super) fn rearrange_databases(&mut self, order: &DatabaseMap) {
+        if !order.is_identity() {
+            self.transactions.databases.rearrange(order);
+            // Every core does this for its own clients, before any of them can read again.
+            self.pubsub.invalidate_all();
+            self.note_adjustments();
+        }
+    }
+
+    /// Has flushes within transactions be refused, as the node refuses others.
+    pub fn forbid_flushes(&mut self) {
+        self.transactions.forbids_flushes = true;
     }
 
     /// Sends off the flushes that have become due.

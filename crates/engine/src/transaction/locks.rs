@@ -8,33 +8,57 @@ use ringlane_types::hash::{HashSecret, KeyHash};
 /// The locked keys.
 pub(crate) struct Locks {
     owners: HashMap<KeyHash, ClientRef, ahash::RandomState>,
+    /// Who has all keys, also those that there are not yet.
+    owner_of_all: Option<ClientRef>,
+    /// All keys were given back, and nobody has asked for them since.
+    owes_turn: bool,
 }
 
 impl Locks {
     pub(crate) fn new(secret: &HashSecret) -> Self {
-        Self { owners: HashMap::with_hasher(secret.table_hasher()) }
+        Self {
+            owners: HashMap::with_hasher(secret.table_hasher()),
+            owner_of_all: None,
+            owes_turn: false,
+        }
     }
 
     /// Whether no key is locked.
     #[inline]
     pub(crate) fn are_none(&self) -> bool {
-        self.owners.is_empty()
+        self.owners.is_empty() & self.owner_of_all.is_none()
     }
 
     /// Whether the key with this hash is locked, for whomever.
     #[inline]
     pub(crate) fn hold(&self, hash: KeyHash) -> bool {
-        !self.are_none() && self.owners.contains_key(&hash)
+        !self.are_none() && (self.owner_of_all.is_some() || self.owners.contains_key(&hash))
     }
 
     /// Whether the key is free, or locked for `owner` already.
     pub(super) fn admit(&self, hash: KeyHash, owner: ClientRef) -> bool {
-        self.owners.get(&hash).is_none_or(|other| *other == owner)
+        self.owner_of_all.is_none() && self.owners.get(&hash).is_none_or(|other| *other == owner)
     }
 
     /// Locks a key for `owner`, who may have it already. False if it is another's.
     pub(super) fn take(&mut self, hash: KeyHash, owner: ClientRef) -> bool {
-        *self.owners.entry(hash).or_insert(owner) == owner
+        self.owner_of_all.is_none() && *self.owners.entry(hash).or_insert(owner) == owner
+    }
+
+    /// Locks all keys for `owner`, who may have them already. False if any is another's.
+    pub(super) fn take_all(&mut self, owner: ClientRef) -> bool {
+        self.owners.is_empty() && *self.owner_of_all.get_or_insert(owner) == owner
+    }
+
+    /// Unlocks all keys, which one owner has.
+    pub(super) fn give_back_all(&mut self) {
+        (self.owner_of_all, self.owes_turn) = (None, true);
+    }
+
+    /// Whether one that wants all keys has to leave this turn to requests that have waited for the last one. They
+    /// would never have any while such transactions follow each other.
+    pub(super) fn yields_turn(&mut self) -> bool {
+        std::mem::take(&mut self.owes_turn)
     }
 
     /// Unlocks a key of `owner`, unless that has been done.

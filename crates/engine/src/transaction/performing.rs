@@ -14,12 +14,23 @@ impl Engine {
         now: Instant,
         budget: &mut u32,
     ) -> Result<(), Pause> {
+        self.perform_until(transaction, usize::MAX, now, budget)
+    }
+
+    /// Performs those before the one with the number `end`.
+    pub(super) fn perform_until(
+        &mut self,
+        transaction: &mut Transaction,
+        end: usize,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
         let is_short = transaction.is_short();
         let is_own = transaction.client.core == self.config.core;
         let Transaction { parts, position, number, room, is_inspection, unfinished, .. } =
             transaction;
-        let Part { watched, requests, answers, .. } = &mut parts[transaction.due];
-        while let Some((message, next)) = requests.at(*position) {
+        let Part { watched, requests, answers, scripted, .. } = &mut parts[transaction.due];
+        while let Some((message, next)) = requests.at(*position).filter(|_| *number < end) {
             if !is_short && *budget == 0 {
                 return Err(Pause::Turn);
             }
@@ -36,12 +47,17 @@ impl Engine {
                     }
                     response => answers.push_answer(response),
                 };
-                if request.operation.is_on_collection() {
+                let link =
+                    transaction.script.as_mut().and_then(|it| Some((it, scripted.link(*number)?)));
+                if link.is_none() && request.operation.is_on_collection() {
                     // A short transaction has no locks, so it cannot pause.
                     let new = if is_short { LongCall::default } else { LongCall::sliced };
                     self.shard.lend_call(unfinished.take().unwrap_or_else(new));
                 }
-                if *is_inspection {
+                if let Some((script, link)) = link {
+                    let moved = self.perform_link(script, link, &request, now, answers);
+                    *budget = budget.saturating_sub(moved);
+                } else if *is_inspection {
                     answer(&self.shard.execute(&request, now));
                 } else {
                     self.perform_alone(&request, now, answer);

@@ -13,7 +13,7 @@ use crate::{Engine, quantum};
 use ringlane_functions::{
     COMMON_STEPS_MAX, COMMON_TOO_LONG, combine_bits, common_steps, common_subsequence,
 };
-use ringlane_protocol::resp::{TransferKind, TransferOutcome};
+use ringlane_protocol::resp::{RespCommand, TransferKind, TransferOutcome};
 use ringlane_types::call::{Arguments, Call, CommonForm, Function};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataItem, DataWriter};
@@ -90,22 +90,6 @@ impl Transfer {
         response.map_or(Ok(self.outcome), |it| Err(codec::decode_response(it).expect(OWN)))
     }
 
-    fn compare(&mut self, form: CommonForm, values: &[Vec<u8>]) {
-        const NO_STRINGS: &[u8] = b"-ERR The specified keys must contain string values\r\n";
-        let [first, second] = values else {
-            return self.respond(&Response::Data(Data(NO_STRINGS)));
-        };
-        let steps = common_steps(first.len(), second.len());
-        let mut answer = Vec::new();
-        if steps > COMMON_STEPS_MAX {
-            DataWriter(&mut answer).error(COMMON_TOO_LONG);
-        } else {
-            common_subsequence(form, [first, second], &mut DataWriter(&mut answer));
-            self.work = (steps / STEPS_PER_REQUEST) as u32;
-        }
-        self.respond(&Response::Data(Data(&answer)));
-    }
-
     fn respond(&mut self, response: &Response<'_>) {
         self.response = Some(encoded(response));
     }
@@ -114,6 +98,32 @@ impl Transfer {
     pub(super) fn is_comparison(&self) -> bool {
         matches!(self.kind, TransferKind::Common(_))
     }
+}
+
+/// What clients are told of the target of a command.
+pub(super) fn event_of(command: RespCommand) -> KeyEvent {
+    match command {
+        RespCommand::Rename | RespCommand::RenameNx => KeyEvent::RenameTo,
+        RespCommand::Move => KeyEvent::MoveTo,
+        RespCommand::Copy => KeyEvent::CopyTo,
+        _ => KeyEvent::Set,
+    }
+}
+
+/// The answer of LCS, whose `values` are two if both are strings, and for how many requests it counts.
+pub(super) fn compared(form: CommonForm, values: &[Vec<u8>]) -> (Vec<u8>, u32) {
+    let mut answer = Vec::new();
+    let [first, second] = values else {
+        DataWriter(&mut answer).error("ERR The specified keys must contain string values");
+        return (answer, 0);
+    };
+    let steps = common_steps(first.len(), second.len());
+    if steps > COMMON_STEPS_MAX {
+        DataWriter(&mut answer).error(COMMON_TOO_LONG);
+        return (answer, 0);
+    }
+    common_subsequence(form, [first, second], &mut DataWriter(&mut answer));
+    (answer, (steps / STEPS_PER_REQUEST) as u32)
 }
 
 impl Target {
@@ -234,8 +244,9 @@ impl Transaction {
                 transfer.outcome = TransferOutcome::Stored(value.len());
             }
             TransferKind::Common(form) => {
-                let values = self.values(&transfer);
-                transfer.compare(form, &values);
+                let (answer, work) = compared(form, &self.values(&transfer));
+                transfer.respond(&Response::Data(Data(&answer)));
+                transfer.work = work;
             }
         }
         if let Some(target) = &transfer.target {

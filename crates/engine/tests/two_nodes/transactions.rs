@@ -62,12 +62,16 @@ fn step(prefix: &str, (kind, key, bytes): (u8, u8, usize)) -> String {
         15 => format!("MSETNX {key} 1 {other} 2"),
         16 => format!("MOVE {key} 1"),
         17 => format!("RENAMENX {key} {other}"),
+        18 => format!("LCS {key} {other} LEN"),
+        19 => format!("BITOP NOT {key} {other}"),
         _ => format!("WATCH {key}"),
     }
 }
 
 /// The kinds of steps that may stand between MULTI and EXEC.
-const COLLECTABLE: u8 = 12;
+const COLLECTABLE: u8 = 20;
+/// Those of them that depend on no other key than their own.
+const INDEPENDENT: u8 = 12;
 
 fn transaction(steps: impl Iterator<Item = String>) -> Vec<String> {
     [vec!["MULTI".into()], steps.collect(), vec!["EXEC".into()]].concat()
@@ -88,7 +92,7 @@ proptest! {
     fn commands_on_one_tag_answer_as_on_a_standalone_node(
         replication in prop::sample::select(&REPLICATIONS[..]),
         tag in 0..16,
-        rounds in prop::collection::vec((drawn(19), drawn(COLLECTABLE)), 1..5),
+        rounds in prop::collection::vec((drawn(COLLECTABLE + 1), drawn(COLLECTABLE)), 1..5),
     ) {
         let step = |drawn: &_| step(&format!("{{{tag}}}"), *drawn);
         let round = |(before, within): &(Vec<_>, Vec<_>)| {
@@ -101,7 +105,7 @@ proptest! {
     #[test]
     fn so_do_commands_on_any_keys_if_transactions_are_split(
         replication in prop::sample::select(&REPLICATIONS[..]),
-        rounds in prop::collection::vec(drawn(COLLECTABLE), 1..6),
+        rounds in prop::collection::vec(drawn(INDEPENDENT), 1..6),
     ) {
         let round = |within: &Vec<_>| transaction(within.iter().map(|drawn| step("key", *drawn)));
         let mut pair = pair(replication);
@@ -115,13 +119,32 @@ fn keys_of_several_tags_are_refused_where_they_would_have_to_change_as_one() {
     for splits in [false, true] {
         let mut pair = pair((2, 2, 1));
         pair.nodes[0].engine.splits_transactions = splits;
-        for commands in ["WATCH a; MULTI; SET b 1; EXEC", "MSETNX a 1 b 1", "RENAME a b"] {
+        let within = "MULTI; SET a 1; RENAME a b; EXEC";
+        for commands in ["WATCH a; MULTI; SET b 1; EXEC", "MSETNX a 1 b 1", "RENAME a b", within] {
             assert!(pair.say(commands).contains("-CROSSSLOT "), "{commands}");
         }
         assert!(pair.say("WATCH a b").starts_with("-CROSSSLOT "));
         assert!(pair.say("MULTI; SET a 1; EXEC").ends_with("*-1\r\n"), "nothing was watched");
         assert_eq!(pair.say("EXISTS a b"), ":0\r\n");
         assert_eq!(pair.say("MULTI; SET a 1; SET b 1; EXEC").contains("-CROSSSLOT "), !splits);
+    }
+}
+
+#[test]
+fn a_command_on_keys_of_one_tag_is_part_of_a_transaction_that_is_split() {
+    let mut pair = pair((2, 2, 1));
+    pair.nodes[0].engine.splits_transactions = true;
+    let steps =
+        ["SET {a}1 x", "SET {b}1 y", "RENAME {a}1 {a}2", "COPY {b}2 {b}1", "MGET {a}2 {b}1"];
+    assert_as_alone(&mut pair, &transaction(steps.map(String::from).into_iter()));
+}
+
+#[test]
+fn no_transaction_of_a_cluster_flushes() {
+    let mut pair = pair((2, 2, 1));
+    for command in ["FLUSHALL", "SWAPDB 0 1", "DBSIZE; DEL a a"] {
+        let told = pair.say(&format!("MULTI; SET a 1; {command}; EXEC; EXISTS a"));
+        assert!(told.ends_with("nothing was performed\r\n:0\r\n"), "{told}");
     }
 }
 
@@ -152,7 +175,10 @@ fn what_no_message_takes_is_refused_and_leaves_nothing() {
         assert_eq!(pair.say(&format!("SET {{{tag}}}0 old")), "+OK\r\n");
         let many = (0..513).map(|key| format!("SET {{{tag}}}{key} 1"));
         let long = (0..30).map(|key| format!("SETRANGE {{{tag}}}{key} 50000 x"));
-        for commands in [transaction(many), transaction(long)] {
+        let sources = format!(" {{{tag}}}0").repeat(200);
+        let read =
+            [format!("SETRANGE {{{tag}}}0 50000 x"), format!("BITOP OR {{{tag}}}1{sources}")];
+        for commands in [transaction(many), transaction(long), transaction(read.into_iter())] {
             assert!(pair.ask(&commands).ends_with("nothing was performed\r\n"));
             assert_eq!(
                 pair.say(&format!("MGET {{{tag}}}0 {{{tag}}}1")),

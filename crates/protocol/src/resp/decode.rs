@@ -357,10 +357,7 @@ impl RespDecoder {
             _ => None,
         };
         let outcome = match command {
-            Err(refusal) => {
-                self.note_refusal();
-                Err(refusal)
-            }
+            Err(refusal) => Err(self.refuse_unknown(name, refusal)),
             Ok(command) if !command.spec().accepts(words.count) => {
                 self.note_refusal();
                 Err(wrong_number(command))

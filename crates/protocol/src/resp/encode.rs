@@ -179,6 +179,27 @@ pub fn encode_no_list(form: RespForm, out: &mut impl Output) {
     out.bytes(if form.version3 { b"_\r\n" } else { b"*-1\r\n" });
 }
 
+/// What BLPOP and its like answer if the function that takes an element of `key` has answered `data`. `None` if
+/// there was no element.
+pub fn popped(key: &[u8], data: Data<'_>) -> Option<Vec<u8>> {
+    let mut answer = Vec::new();
+    let mut writer = DataWriter(&mut answer);
+    let mut rest = data;
+    match rest.next()? {
+        DataItem::Null | DataItem::List(0) => return None,
+        DataItem::Error(_) => return Some(data.0.to_vec()),
+        // A member and its score.
+        DataItem::List(_) => writer.list(3),
+        _ => {
+            writer.list(2);
+            rest = data;
+        }
+    }
+    writer.bytes(key);
+    answer.extend_from_slice(rest.0);
+    Some(answer)
+}
+
 /// Writes an answer of any type.
 pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
     if form.version3 {

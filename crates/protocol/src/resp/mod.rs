@@ -36,7 +36,7 @@ pub use decode::{
     About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, Watched, ends_pause,
 };
 pub(super) use encode::encode_gathered;
-pub use encode::{encode, encode_admin, encode_data, encode_list_of, encode_no_list};
+pub use encode::{encode, encode_admin, encode_data, encode_list_of, encode_no_list, popped};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};
 pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use super::{Link, LinkKind, Role};
 use crate::ValueType;
 use crate::call::{Call, Function, integer};
 use crate::command::Access;
@@ -16,9 +17,45 @@ pub const SHORT_ANSWER_BYTES: usize = 64;
 pub struct Expected {
     /// By how much its requests may lengthen the values that later ones of it read.
     growth: HashMap<KeyHash, usize>,
+    /// The longest values that chains may have put under keys.
+    put: HashMap<KeyHash, usize>,
+    /// The most that the last chain may carry, and that any may.
+    carried: usize,
+    carried_max: usize,
 }
 
 impl Expected {
+    /// The same as [`Expected::value_bytes`], of a request in any role.
+    pub fn step_bytes(
+        &mut self,
+        (role, request, bytes): (Role, &Request<'_>, usize),
+        most: usize,
+        held: impl FnOnce() -> usize,
+    ) -> usize {
+        let put = self.put.get(&request.hash).copied().unwrap_or(0);
+        let held = || held().max(put);
+        match role {
+            Role::Condition(_) | Role::Link(Link { kind: LinkKind::Vacant, .. }) => {}
+            Role::Link(Link { kind: LinkKind::Take | LinkKind::Bits(_), is_first }) => {
+                let (held, grown) = (held(), self.growth.get(&request.hash).unwrap_or(&0));
+                // Only a collection is longer than `most`.
+                let value_bytes = (held + grown).min(most.max(held));
+                self.carried = value_bytes.max(if is_first { 0 } else { self.carried });
+                self.carried_max = self.carried_max.max(self.carried);
+            }
+            Role::Link(Link { kind: LinkKind::Put, .. }) => {
+                self.put.insert(request.hash, put.max(self.carried));
+            }
+            _ => return self.value_bytes((request, bytes), most, held),
+        }
+        0
+    }
+
+    /// Most bytes that any of its chains carries.
+    pub fn carried_bytes_max(&self) -> usize {
+        self.carried_max
+    }
+
     /// Most bytes beyond a short answer that the next request brings. Its message has `bytes` bytes, `held` tells
     /// the length of its value before the transaction, and `most` is that of the longest value.
     pub fn value_bytes(

@@ -6,10 +6,11 @@ use super::{KEYS_PER_TURN, WRONG_TYPE};
 use crate::server::core_message::{CoreMessage, WaitMessage, WaitingClient};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
+use ringlane_protocol::resp::popped;
 use ringlane_types::DatabaseMap;
 use ringlane_types::ValueType;
 use ringlane_types::call::Function;
-use ringlane_types::data::{DataItem, DataWriter};
+use ringlane_types::data::DataItem;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{Allowance, Response};
 
@@ -70,26 +71,7 @@ impl CoreState {
                 element = is_other.then(|| WRONG_TYPE.to_vec());
                 return;
             };
-            let mut answer = Vec::new();
-            let mut writer = DataWriter(&mut answer);
-            let rest = match { *data }.next() {
-                Some(DataItem::Null | DataItem::List(0)) | None => return,
-                Some(DataItem::Error(_)) => return element = Some(data.0.to_vec()),
-                // A member and its score.
-                Some(DataItem::List(_)) => {
-                    let mut rest = *data;
-                    rest.next();
-                    writer.list(3);
-                    rest
-                }
-                Some(_) => {
-                    writer.list(2);
-                    *data
-                }
-            };
-            writer.bytes(&key.bytes);
-            answer.extend_from_slice(rest.0);
-            element = Some(answer);
+            element = popped(&key.bytes, *data);
         })?;
         Some(refusal.unwrap_or(WaitMessage::Popped { id, element }))
     }

@@ -2,17 +2,20 @@
 
 use super::{Coordinator, Effects, ReplicaStore, Task, Transaction, Turn, Version};
 use crate::record::{Record, RecordBuf};
+use ringlane_functions::Chain;
 use ringlane_types::codec;
 use ringlane_types::data::Data;
 use ringlane_types::request::{
     Allowance, Body, Get, Operation as Command, Request, Response, Store,
 };
 use ringlane_types::transaction::{
-    Expected, Role, TransactionOutcome, TransactionStep, seen_in, steps_of,
+    Expected, Link, Role, TransactionOutcome, TransactionStep, seen_in, steps_of,
 };
 
 /// Most [work](ReplicaStore::work) of its steps: as much as reading 16 MiB, or writing half of that.
 const WORK_MAX: u32 = 16 << 10;
+/// Most bytes that its chains carry from link to link, which copies them.
+const CARRIED_BYTES_MAX: usize = 8 << 20;
 /// Bytes of an entry beside its key and value, at most.
 const ENTRY_BYTES: usize = 48;
 
@@ -88,9 +91,9 @@ impl Coordinator {
                 }
             } else {
                 let request = &Request { hash: self.hash(key), ..*request };
-                let asked = (request, codec::encoded_request_bytes(request));
+                let asked = (*role, request, codec::encoded_request_bytes(request));
                 let held = || turn.held(key).map_or(0, |held| held.value_bytes);
-                bytes += expected.value_bytes(asked, bytes_max, held);
+                bytes += expected.step_bytes(asked, bytes_max, held);
             }
         }
         match bytes.min(bytes_max) {
@@ -110,6 +113,7 @@ impl Coordinator {
     ) -> Result<Vec<u8>, Refusal> {
         let (bytes_max, work) = (self.settings.transaction_bytes_max, turn.store.work());
         let (mut answers, mut former_bytes, mut source) = (Vec::new(), 0, None);
+        let (mut chain, mut carried_bytes) = (Chain::default(), 0);
         for step in steps.iter().filter(|step| !matches!(step.role, Role::Condition(_))) {
             let key = step.request.full_key();
             let value;
@@ -135,23 +139,53 @@ impl Coordinator {
             let start = answers.len() + size_of::<u32>();
             answers.resize(start, 0);
             let given = if may_change { version } else { Version::NONE };
-            self.execute_request(&mut request, given, &mut answers, turn);
+            match step.role {
+                Role::Link(link) => {
+                    self.follow_link((&mut chain, link), &request, given, &mut answers, turn);
+                    carried_bytes += chain.bytes();
+                }
+                _ => self.execute_request(&mut request, given, &mut answers, turn),
+            }
             state.is_written |= turn.held_version(key) == version;
             let (before, answer) = answers.split_at_mut(start);
             *before.last_chunk_mut().expect("just added") = (answer.len() as u32).to_le_bytes();
             match (step.role, codec::decode_response(answer).expect("of the store")) {
-                (Role::Required | Role::Copy, Response::OutOfMemory | Response::TooLarge) => {
+                (
+                    Role::Required | Role::Copy | Role::Link(_),
+                    Response::OutOfMemory | Response::TooLarge,
+                ) => {
                     return Err(Refusal::NoMemory);
                 }
                 (Role::Copy, Response::NotStored) => break,
                 _ => source = Some(key),
             }
             let work = turn.store.work().wrapping_sub(work);
-            if answers.len() > bytes_max || former_bytes > 2 * bytes_max || work > WORK_MAX {
+            let takes_long = work > WORK_MAX || carried_bytes > CARRIED_BYTES_MAX;
+            if answers.len() > bytes_max || former_bytes > 2 * bytes_max || takes_long {
                 return Err(Refusal::TooLarge);
             }
         }
         transaction.check_records(version, bytes_max, turn).map(|()| answers)
+    }
+
+    /// Performs a link of a chain, under `version` if it writes, and appends its answer.
+    fn follow_link<S: ReplicaStore, O: Effects>(
+        &self,
+        (chain, link): (&mut Chain, Link),
+        request: &Request<'_>,
+        version: Version,
+        answers: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let perform = |request: &Request<'_>, show: &mut dyn FnMut(&Response<'_>)| {
+            let given = if request.operation.may_change() { version } else { Version::NONE };
+            let mut response = Vec::new();
+            self.execute_request(&mut { *request }, given, &mut response, turn);
+            show(&codec::decode_response(&response).expect("of the store"));
+        };
+        chain.follow((link, request), perform, |response| {
+            codec::append_response(response, answers);
+        });
     }
 }
 

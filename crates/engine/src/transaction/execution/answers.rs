@@ -1,9 +1,12 @@
 //! The answers of a transaction that has come home.
 
+use std::ops::ControlFlow;
+
 use super::super::{OWN, Transaction, Verdict};
+use super::dependent::Dependent;
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_answer;
-use crate::{BoundedOutput, Engine, Outbox, Session, Stop};
+use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
 use ringlane_functions::COMMON_TOO_LONG;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{RespForm, Watched, encode_list_of, encode_no_list, encode_transfer};
@@ -73,7 +76,7 @@ impl Engine {
         &mut self,
         execution: &mut Execution,
         session: &mut Session,
-        context: &Context<'_>,
+        context: &Context<'b>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'b>> {
@@ -90,62 +93,90 @@ impl Engine {
             }
             return None;
         }
-        let Execution { purpose, form, commands, database, position, stage, .. } = execution;
-        let Stage::Answering(transaction) = stage else { unreachable!("it is done") };
         while session.quantum > 0 {
             session.quantum -= 1;
             if out.is_full() || self.pipeline_room(&session.pipeline, outbox) == 0 {
                 return Some(Stop::HeldBack);
             }
-            if *purpose == Purpose::Watch {
-                let Some(key) = take_word(commands, position) else {
-                    out.bytes(b"+OK\r\n");
-                    return None;
-                };
-                let request = inspection(key, *database, context);
-                let seen = seen_in(&transaction.next_answer(self.owner(&request)));
-                resp(&mut session.decoder).watch(Watched {
-                    key: key.into(),
-                    hash: request.hash,
-                    seen,
-                });
-                continue;
+            if execution.purpose == Purpose::Execute {
+                match self.answer_collected(execution, session, context, out, outbox) {
+                    ControlFlow::Continue(()) => continue,
+                    ControlFlow::Break(stop) => return stop,
+                }
             }
-            let step = resp(&mut session.decoder).next_collected(&commands[*position..], context);
-            // What waits for others is written elsewhere.
-            let step = if form.is_answered() { step } else { step.unanswered() };
-            match step {
-                Step::Request { consumed, request, reply, .. } => {
-                    *position += consumed;
-                    let response = transaction.next_answer(self.owner(&request));
-                    if let Some(monitor) = self.monitor() {
-                        monitor.transacted(&request, &response);
-                    }
-                    self.commands.call(&reply.form);
-                    self.commands.end(Failure::of(&reply.form, &response));
-                    write_answer(&reply, &response, &mut session.pipeline, context.now, out);
-                }
-                Step::Answer { consumed, answer, .. } => {
-                    *position += consumed;
-                    if let Answer::Bytes(bytes) = answer {
-                        let command = &commands[*position - consumed..*position];
-                        self.commands.answered(&session.decoder, command, bytes);
-                        self.answer(&mut session.pipeline, out, |out| out.bytes(bytes));
-                    }
-                }
-                Step::Channel { consumed, command, reply } => {
-                    *position += consumed;
-                    let now = context.now;
-                    let is_done =
-                        self.perform_on_channel(session, command, &reply, now, out, outbox);
-                    self.commands.call(&reply.form);
-                    assert!(is_done, "subscriptions are no part of transactions");
-                }
-                Step::Incomplete => return None,
-                step => unreachable!("no transaction has {step:?}"),
-            }
+            let Execution { commands, database, position, stage, .. } = execution;
+            let Stage::Answering(transaction) = stage else { unreachable!("it is done") };
+            let Some(key) = take_word(commands, position) else {
+                out.bytes(b"+OK\r\n");
+                return None;
+            };
+            let request = inspection(key, *database, context);
+            let seen = seen_in(&transaction.next_answer(self.owner(&request)));
+            resp(&mut session.decoder).watch(Watched { key: key.into(), hash: request.hash, seen });
         }
         Some(Stop::QuantumUsed)
+    }
+
+    /// Answers the next command of EXEC. Breaks behind the last one, or with why it has to stop.
+    fn answer_collected<'b>(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        context: &Context<'b>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> ControlFlow<Option<Stop<'b>>> {
+        let Execution { form, commands, position, stage, .. } = execution;
+        let Stage::Answering(transaction) = stage else { unreachable!("it is done") };
+        let rest = &commands[*position..];
+        match next_step(session, *form, rest, context) {
+            Step::Request { consumed, request, reply, .. } => {
+                *position += consumed;
+                let response = transaction.next_answer(self.owner(&request));
+                if let Some(monitor) = self.monitor() {
+                    monitor.transacted(&request, &response);
+                }
+                self.commands.call(&reply.form);
+                self.commands.end(Failure::of(&reply.form, &response));
+                write_answer(&reply, &response, &mut session.pipeline, context.now, out);
+            }
+            Step::Answer { consumed, answer, .. } => {
+                *position += consumed;
+                if let Answer::Bytes(bytes) = answer {
+                    session.spend(quantum::of_answer(consumed, bytes.len()));
+                    self.commands.answered(&session.decoder, &rest[..consumed], bytes);
+                    self.answer(&mut session.pipeline, out, |out| out.bytes(bytes));
+                }
+            }
+            Step::Channel { consumed, command, reply } => {
+                if !self.perform_on_channel(session, command, &reply, context.now, out, outbox) {
+                    // It ends all subscriptions of a kind, and is decoded again for the rest.
+                    return ControlFlow::Continue(());
+                }
+                *position += consumed;
+                self.commands.call(&reply.form);
+            }
+            step @ (Step::Transaction { consumed, reply, .. }
+            | Step::Admin { consumed, reply, .. }) => {
+                let dependent = self.dependent(&step);
+                if let Dependent::Later { .. } = dependent {
+                    if !session.pipeline.is_empty() {
+                        return ControlFlow::Break(Some(Stop::HeldBack));
+                    }
+                    *position += consumed;
+                    self.commands.call(&reply.form);
+                    let stop = for_node(session, *form, &rest[..consumed], context);
+                    return ControlFlow::Break(Some(stop));
+                }
+                *position += consumed;
+                session.spend(quantum::of_words(consumed));
+                let asked = (resp(&mut session.decoder).database(), &mut **transaction);
+                self.answer_dependent((dependent, &reply), asked, session, context, out);
+            }
+            Step::Incomplete => return ControlFlow::Break(None),
+            step => unreachable!("no transaction has {step:?}"),
+        }
+        ControlFlow::Continue(())
     }
 
     /// Answers MSETNX.
@@ -175,5 +206,30 @@ impl Engine {
     ) {
         let reply = Reply { form: ReplyForm::Resp(form), key: &[], tail: &[] };
         encode(&reply, failure, now, out);
+    }
+}
+
+/// The next step of the `commands` of an EXEC that has this form.
+fn next_step<'b>(
+    session: &mut Session,
+    form: RespForm,
+    commands: &'b [u8],
+    context: &Context<'b>,
+) -> Step<'b> {
+    let step = resp(&mut session.decoder).next_collected(commands, context);
+    // What waits for others is written elsewhere.
+    if form.is_answered() { step } else { step.unanswered() }
+}
+
+/// Hands a command to the node, as if it had just arrived. It borrows from the turn, not from the connection.
+fn for_node<'b>(
+    session: &mut Session,
+    form: RespForm,
+    command: &[u8],
+    context: &Context<'b>,
+) -> Stop<'b> {
+    match next_step(session, form, context.scratch.alloc_slice_copy(command), context) {
+        Step::Admin { command, reply, .. } => Stop::Admin { command, reply },
+        step => unreachable!("{step:?} was a command for the node"),
     }
 }

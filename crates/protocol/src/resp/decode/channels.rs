@@ -9,7 +9,7 @@ use ringlane_types::channel::ChannelKind;
 
 impl RespCommand {
     /// What kind of names this subscribes to, or unsubscribes from.
-    fn subscribes_to(self) -> Option<ChannelKind> {
+    pub(super) fn subscribes_to(self) -> Option<ChannelKind> {
         use RespCommand::*;
         match self {
             Subscribe | Unsubscribe => Some(ChannelKind::Channel),

@@ -4,12 +4,14 @@
 //! own for any command. What cannot be known before that (a wrong number, say) is an answer among the
 //! others, as in Redis.
 
+use super::arrival::word_count;
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::{Decoded, Mode, RespDecoder, is_key};
+use crate::resp::options::Refusal;
 use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Answer, Context, Step};
 use ringlane_types::call::Arguments;
-use ringlane_types::command::{Access, Categories};
+use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
 use ringlane_types::time::Deadline;
@@ -43,6 +45,13 @@ pub struct Watched {
 }
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
+/// Most words of MSETNX within a transaction: it is planned at once.
+const STORED_WORDS_MAX: usize = 1 + 2 * 1024;
+/// Commands of which every subcommand may stand between MULTI and EXEC.
+const NODE_FAMILIES: [&str; 8] =
+    ["CLUSTER", "COMMAND", "CONFIG", "LATENCY", "MEMORY", "MODULE", "PUBSUB", "SLOWLOG"];
+/// Redis' words.
+const NOT_WITHIN: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "OOM the transaction is too long, and is discarded";
 
 impl RespCommand {
@@ -52,14 +61,25 @@ impl RespCommand {
         matches!(self, Multi | Exec | Discard | Watch | Quit | Reset)
     }
 
-    /// Whether it may stand between MULTI and EXEC: what asks all cores, changes what the answers look
-    /// like, or depends on values itself, may not.
-    fn is_collectable(self) -> bool {
+    /// Whether it may stand between MULTI and EXEC. What changes how later commands are performed or answered may
+    /// not, as they are planned before; nor may what waits, or ends connections.
+    fn is_collectable(self, version3: bool) -> bool {
         use RespCommand::*;
-        let waits = self.spec().command.categories.contain(Categories::BLOCKING);
-        let is_alone = self == MSetNx || self.is_transfer() || waits;
-        let is_on_keys = self.spec().command.access != Access::None && !is_alone;
-        is_on_keys || matches!(self, Publish | SPublish | Ping | Echo | Time | Select | Unwatch)
+        let spec = &self.spec().command;
+        let family = || spec.name.split('|').next().unwrap_or(spec.name);
+        match self {
+            _ if spec.access != Access::None => true,
+            Publish | SPublish | Ping | Echo | Time | Select | Unwatch | Asking => true,
+            FlushDb | FlushAll | SwapDb | DbSize | Keys | Scan | RandomKey | Info | Role => true,
+            ClientId | ClientInfo | ClientList | ClientGetName | ClientSetName | ClientSetInfo => {
+                true
+            }
+            ClientGetRedir | ClientTrackingInfo | ClientUnblock | ClientNoEvict => true,
+            AclWhoAmI | AclCat | AclUsers | AclList | AclLog => true,
+            // In version 2 a subscriber may not give the commands that follow.
+            _ if self.subscribes_to().is_some() => version3,
+            _ => NODE_FAMILIES.contains(&family()),
+        }
     }
 }
 
@@ -108,6 +128,28 @@ impl RespDecoder {
         self.next_slow(commands, context).in_database(database)
     }
 
+    /// The same before it is known whether the transaction takes place: what only concerns the connection is
+    /// passed over.
+    pub fn next_planned<'b>(&mut self, commands: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        if self.keys.is_none()
+            && commands.starts_with(b"*")
+            && let Ok(Some((count, line))) = word_count(commands)
+            && let mut words = Arguments(&commands[line..])
+            && let Some(name) = words.next()
+            && (name.eq_ignore_ascii_case(b"CLIENT") || name.eq_ignore_ascii_case(b"COMMAND"))
+        {
+            words.by_ref().take(count - 1).for_each(drop);
+            let consumed = commands.len() - words.0.len();
+            return Step::Answer { consumed, answer: Answer::Silence, skip: 0 };
+        }
+        self.next_collected(commands, context)
+    }
+
+    /// Forgets the rest of a command on several keys, whose transaction is refused.
+    pub fn forget_keys(&mut self) {
+        self.keys = None;
+    }
+
     /// Adds a key whose change is to keep EXEC from doing anything.
     pub fn watch(&mut self, watched: Watched) {
         let collected = self.transaction.get_or_insert_default();
@@ -145,6 +187,15 @@ impl RespDecoder {
         }
     }
 
+    /// Notes that a command of this `name` is unknown. What Redis has but refuses between MULTI and EXEC is refused
+    /// there in its words.
+    pub(super) fn refuse_unknown(&mut self, name: &[u8], refusal: Refusal) -> Refusal {
+        self.note_refusal();
+        let is_barred =
+            ["SAVE", "SHUTDOWN"].iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+        if is_barred && self.mode == Mode::Collecting { NOT_WITHIN.into() } else { refusal }
+    }
+
     /// Whether a command is to be kept for EXEC.
     #[inline]
     pub(super) fn collects(&self, command: RespCommand) -> bool {
@@ -159,14 +210,18 @@ impl RespDecoder {
         consumed: usize,
         context: &Context<'b>,
     ) -> Decoded<'b> {
+        let version3 = self.is_version3();
         let collected = self.transaction.as_mut().expect("begun by MULTI");
         if collected.refusal == Some(TOO_LONG) {
             return Err(TOO_LONG.into());
         }
-        if !command.is_collectable() {
+        if !command.is_collectable(version3) {
             collected.refuse(DISCARDED);
-            let name = command.spec().command.name.to_lowercase();
-            return Err(format!("ERR '{name}' cannot be part of a transaction").into());
+            return Err(NOT_WITHIN.into());
+        }
+        if command == RespCommand::MSetNx && count > STORED_WORDS_MAX {
+            collected.refuse(DISCARDED);
+            return Err("ERR within MULTI 'msetnx' takes at most 1024 keys".into());
         }
         if collected.refusal.is_none() {
             let bytes = collected.commands.len() + words.0.len();
@@ -190,7 +245,10 @@ impl RespDecoder {
         use RespCommand::*;
         let is_open = self.mode == Mode::Collecting;
         match call.command {
-            Multi if is_open => Err("ERR MULTI calls can not be nested".into()),
+            Multi if is_open => {
+                self.note_refusal();
+                Err("ERR MULTI calls can not be nested".into())
+            }
             Multi => {
                 let mode_before = self.mode;
                 self.transaction.get_or_insert_default().mode_before = mode_before;

@@ -1,0 +1,166 @@
+//! What a connection has asked for becomes the requests of a transaction, as many as a turn has time for.
+
+use super::super::{Transaction, Verdict};
+use super::dependent::{Dependent, check_write};
+use super::{Execution, Purpose, Stage, inspection, resp, take_word};
+use crate::adjusting::limit_deadline;
+use crate::{Engine, Session, quantum};
+use ringlane_protocol::resp::Watched;
+use ringlane_protocol::{Context, Reply, ReplyForm, Step};
+use ringlane_types::command::Access;
+use ringlane_types::request::{Get, Operation, Request, Store};
+use ringlane_types::time::Deadline;
+
+impl Engine {
+    /// Decodes what is to be done. False if that goes on in another turn.
+    pub(super) fn plan(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        context: &Context<'_>,
+    ) -> bool {
+        while session.quantum > 0 {
+            let before = execution.bytes();
+            if !execution.has_conditions {
+                execution.has_conditions = !self.plan_condition(execution, context);
+            } else if !self.plan_command(execution, session, context) {
+                return true;
+            }
+            let copied = execution.bytes() - before;
+            session.spend(1 + quantum::of_input(copied));
+            self.traffic.of_users += 1;
+        }
+        false
+    }
+
+    /// Adds the next condition of a transaction. False if there are no more.
+    fn plan_condition(&self, execution: &mut Execution, context: &Context<'_>) -> bool {
+        let Execution { purpose, commands, watched, database, position, stage, .. } = execution;
+        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
+        match purpose {
+            Purpose::Watch | Purpose::Transfer => return false,
+            Purpose::Execute => {
+                let Some(Watched { key, hash, seen }) = watched.pop() else { return false };
+                let request = Request { key: &key, hash, operation: Operation::Get(Get::INSPECT) };
+                transaction.expect(self.owner(&request), &request, seen);
+            }
+            Purpose::StoreIfNone => {
+                let Some(key) = take_word(commands, position) else {
+                    *position = 0;
+                    return false;
+                };
+                take_word(commands, position).expect("pairs");
+                let request = inspection(key, *database, context);
+                transaction.expect(self.owner(&request), &request, None);
+            }
+        }
+        true
+    }
+
+    /// Adds what the next command does. False if there are no more.
+    fn plan_command(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        context: &Context<'_>,
+    ) -> bool {
+        if execution.purpose == Purpose::Execute {
+            return self.plan_collected(execution, session, context).unwrap_or_else(|error| {
+                execution.refuse(&error);
+                true
+            });
+        }
+        let Execution { purpose, form, commands, database, position, stage, .. } = execution;
+        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
+        let Some(key) = take_word(commands, position) else {
+            return *purpose == Purpose::Transfer && transaction.look_at_target();
+        };
+        let mut request = inspection(key, *database, context);
+        if *purpose == Purpose::Transfer {
+            if form.is_tracked() {
+                self.note_read(session, key);
+            }
+            transaction.read_value(self.owner(&request), key, request.hash);
+            return true;
+        }
+        if *purpose == Purpose::StoreIfNone {
+            let value = take_word(commands, position).expect("pairs");
+            let store = Store { refusal_removes: false, ..Store::set(value) };
+            request.operation = Operation::Store(store);
+        }
+        self.plan_request(request, transaction, context);
+        true
+    }
+
+    /// The same for the commands of EXEC. The error refuses all of them.
+    fn plan_collected(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        context: &Context<'_>,
+    ) -> Result<bool, String> {
+        let Execution { form, commands, database, position, stage, has_looked, .. } = execution;
+        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
+        let decoder = resp(&mut session.decoder);
+        if transaction.verdict == Verdict::Failed {
+            // A command on several keys may have been left in its middle.
+            decoder.forget_keys();
+        }
+        let chosen = decoder.database();
+        match decoder.next_planned(&commands[*position..], context) {
+            Step::Request { consumed, request, reply, .. } => {
+                *position += consumed;
+                check_write(*has_looked && request.operation.may_change())?;
+                if form.is_tracked() && reads(&reply) {
+                    self.note_read(session, request.key);
+                }
+                self.plan_request(request, transaction, context);
+            }
+            Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => *position += consumed,
+            mut step @ (Step::Transaction { consumed, reply, .. }
+            | Step::Admin { consumed, reply, .. }) => {
+                *position += consumed;
+                self.authorize_step(session, (&mut step, &reply)).map_err(|denial| {
+                    let name = denial.name();
+                    format!(
+                        "NOPERM this user has no permissions for the {name}: nothing was performed"
+                    )
+                })?;
+                let dependent = self.dependent(&step);
+                if let Dependent::Comparison(_, keys) = dependent
+                    && form.is_tracked()
+                {
+                    keys.for_each(|key| self.note_read(session, key));
+                }
+                let planned = (&mut **transaction, has_looked);
+                self.plan_dependent((dependent, &reply), chosen, planned, context)?;
+                session.spend(quantum::of_words(consumed));
+            }
+            Step::Incomplete => {
+                assert_eq!(*position, commands.len(), "collected as whole commands");
+                // What it chooses holds once it is performed.
+                decoder.select(*database);
+                return Ok(false);
+            }
+            step => unreachable!("no transaction has {step:?}"),
+        }
+        Ok(true)
+    }
+
+    fn plan_request(
+        &self,
+        mut request: Request<'_>,
+        transaction: &mut Transaction,
+        context: &Context<'_>,
+    ) {
+        if let Some(ttl) = self.config.default_ttl {
+            limit_deadline(&mut request.operation, Deadline::at(context.now.after(ttl)));
+        }
+        transaction.push(self.owner(&request), &request);
+    }
+}
+
+/// Whether a command only reads.
+fn reads(reply: &Reply<'_>) -> bool {
+    matches!(reply.form, ReplyForm::Resp(form) if form.command.spec().command.access_max == Access::Read)
+}

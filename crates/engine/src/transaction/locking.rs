@@ -1,0 +1,98 @@
+//! The keys of a transaction at one core: locked and looked at on the way up, unlocked on the way down.
+
+use super::{Pause, Transaction, Verdict, decoded};
+use crate::Engine;
+use ringlane_types::request::{Get, Operation, Request, Response};
+use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES};
+
+impl Engine {
+    /// Locks the keys of a part, compares the watched ones, and adds up how long the answers may be.
+    pub(super) fn lock_part(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        let needs_locks = !transaction.is_short();
+        let client = transaction.client;
+        let is_exclusive = transaction.is_exclusive();
+        if is_exclusive && self.transactions.locks.yields_turn() {
+            return Err(Pause::Turn);
+        }
+        if is_exclusive && !self.transactions.locks.take_all(client) {
+            return Err(Pause::Locked);
+        }
+        let part = &mut transaction.parts[transaction.due];
+        while let Some((message, next)) = part.requests.at(transaction.position) {
+            if needs_locks && *budget == 0 {
+                return Err(Pause::Turn);
+            }
+            *budget = budget.saturating_sub(1);
+            let request = decoded(message, &self.transactions.databases);
+            let locks = &mut self.transactions.locks;
+            if !needs_locks && !locks.admit(request.hash, client) {
+                (transaction.position, transaction.number, transaction.expected_bytes) = (0, 0, 0);
+                transaction.expected = Expected::default();
+                return Err(Pause::Locked);
+            }
+            if needs_locks && !is_exclusive {
+                if !locks.take(request.hash, client) {
+                    return Err(Pause::Locked);
+                }
+                part.locked = next;
+            }
+            if transaction.script.is_some() {
+                let held = self.look_at(&request, now).map_or(0, |(_, bytes)| bytes);
+                part.scripted.held.push(held as u32);
+            }
+            if let Some(watched) = part.watched.get(transaction.number) {
+                if self.look_at(&request, now).map(|(seen, _)| seen) != *watched {
+                    transaction.verdict = Verdict::Changed;
+                    return Ok(());
+                }
+            } else if !transaction.is_lone && transaction.script.is_none() {
+                let most = self.config.shard.item_bytes_max as usize;
+                let held = || self.look_at(&request, now).map_or(0, |(_, bytes)| bytes);
+                let value_bytes =
+                    transaction.expected.value_bytes((&request, message.len()), most, held);
+                transaction.expected_bytes += SHORT_ANSWER_BYTES + request.key.len() + value_bytes;
+            }
+            transaction.position = next;
+            transaction.number += 1;
+        }
+        Ok(())
+    }
+
+    /// The CAS token and deadline of the item with a request's key, and the length of its value.
+    fn look_at(&mut self, request: &Request<'_>, now: Instant) -> Option<((u64, Deadline), usize)> {
+        let request = Request { operation: Operation::Get(Get::INSPECT), ..*request };
+        match self.shard.execute(&request, now) {
+            Response::Hit(hit) => Some(((hit.cas, hit.deadline), hit.value_bytes as usize)),
+            _ => None,
+        }
+    }
+
+    /// Unlocks the keys of a part, as far as they are locked.
+    pub(super) fn unlock_part(
+        &mut self,
+        transaction: &mut Transaction,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        if transaction.is_exclusive() {
+            self.transactions.locks.give_back_all();
+        }
+        let part = &transaction.parts[transaction.due];
+        while transaction.position < part.locked {
+            if *budget == 0 {
+                return Err(Pause::Turn);
+            }
+            *budget -= 1;
+            let (message, next) = part.requests.at(transaction.position).expect("it was locked");
+            let request = decoded(message, &self.transactions.databases);
+            self.transactions.locks.give_back(request.hash, transaction.client);
+            transaction.position = next;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,302 @@
+//! Transactions whose commands depend on what earlier ones have left on other cores: those with RENAME or FLUSHALL.
+//!
+//! Such a one locks its keys on the way up like any other. At the top it follows its *script*, from core to core in
+//! the order of its commands, and only then goes down to unlock. It waits for nobody meanwhile, so there is no new
+//! way to deadlock. Commands that do not depend on each other make up a *stage*, which visits each core once.
+//!
+//! One with a command on all keys locks all cores as a whole. Databases change places last, on the way down; until
+//! then its requests name them as they were at the beginning.
+//!
+//! Refused: sending the stages off from the connection, which may have to wait for its client with keys locked.
+
+use super::messages::Messages;
+use super::{Part, Pause, Phase, SHORT_ANSWER_BYTES, Transaction, Verdict, decoded};
+use crate::{Engine, quantum};
+use ringlane_functions::Chain;
+use ringlane_types::DatabaseMap;
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::request::{Request, Response};
+use ringlane_types::time::Instant;
+use ringlane_types::transaction::{Link, Role};
+
+/// Most legs of one that keeps all other clients waiting.
+const EXCLUSIVE_LEGS_MAX: usize = 1024;
+/// What a leg on all keys counts at each core, in requests.
+const ALL_KEYS_REQUESTS: u32 = 64;
+
+/// The order in which the requests of all parts are performed.
+#[derive(Debug, Default)]
+pub(super) struct Script {
+    legs: Vec<Leg>,
+    /// The first leg of the last stage.
+    stage: usize,
+    /// The leg that is due, and how many cores have done it if it is for all.
+    due: (usize, usize),
+    chain: Chain,
+    /// Some chain has keys of several hash tags.
+    pub(super) joins_tags: bool,
+    /// It locks all cores as a whole.
+    pub(super) is_exclusive: bool,
+    /// For each database as the next command knows it, which one that was at the beginning.
+    pub(super) databases: DatabaseMap,
+    /// What each [`Leg::Count`] has found, the first one last once it is done.
+    counts: Vec<u64>,
+}
+
+/// What is done without leaving a core, or on one core after the other.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Leg {
+    /// The requests of this core's part before the one with the number `end`.
+    Requests { core: u32, end: usize },
+    /// All keys of these databases become misses.
+    Flush(Databases),
+    /// The keys of this database are counted.
+    Count(Database),
+}
+
+/// What a part keeps for a script.
+#[derive(Debug, Default)]
+pub(super) struct Scripted {
+    /// By ascending number: the requests that are links, and what clients are told of their changes.
+    links: Vec<(usize, Link, Option<KeyEvent>)>,
+    /// For each request, the length of its key's value when that was locked.
+    pub(super) held: Vec<u32>,
+    /// The position and the number of the request that is due.
+    cursor: (usize, usize),
+}
+
+impl Scripted {
+    /// What the request with this number is in a chain, if anything.
+    pub(super) fn link(&self, number: usize) -> Option<(Link, Option<KeyEvent>)> {
+        let at = self.links.binary_search_by_key(&number, |(number, ..)| *number).ok()?;
+        Some((self.links[at].1, self.links[at].2))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.links[..]) + size_of_val(&self.held[..])
+    }
+}
+
+impl Part {
+    /// What the request with this number is there for.
+    pub(super) fn role(&self, number: usize) -> Role {
+        match (self.watched.get(number), self.scripted.link(number)) {
+            (Some(seen), _) => Role::Condition(*seen),
+            (None, Some((link, _))) => Role::Link(link),
+            (None, None) => Role::Command,
+        }
+    }
+}
+
+impl Script {
+    /// Notes that the part of `core` has `end` requests now.
+    pub(super) fn extend(&mut self, core: u32, end: usize) {
+        let is_there =
+            |leg: &&mut Leg| matches!(leg, Leg::Requests { core: it, .. } if *it == core);
+        match self.legs[self.stage..].iter_mut().find(is_there) {
+            Some(leg) => *leg = Leg::Requests { core, end },
+            None => self.legs.push(Leg::Requests { core, end }),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.legs[..])
+    }
+
+    /// Whether it would keep all other clients waiting while it goes back and forth without end.
+    pub(super) fn is_too_long(&self) -> bool {
+        self.is_exclusive && self.legs.len() > EXCLUSIVE_LEGS_MAX
+    }
+}
+
+impl Transaction {
+    /// Has the requests that are added from now on be performed behind all others. Returns its script.
+    pub(super) fn begin_stage(&mut self) -> &mut Script {
+        let script = self.script.get_or_insert_with(|| {
+            let parts = self.parts.iter().filter(|part| part.requests.count() > part.watched.len());
+            let leg = |part: &Part| Leg::Requests { core: part.core, end: part.requests.count() };
+            Box::new(Script { legs: parts.map(leg).collect(), ..Script::default() })
+        });
+        script.stage = script.legs.len();
+        script
+    }
+
+    /// Adds a link of a chain for core `core`, whose changes clients hear of as `event`.
+    pub(super) fn push_link(
+        &mut self,
+        core: u32,
+        (link, request): (Link, &Request<'_>),
+        event: Option<KeyEvent>,
+    ) {
+        let part = self.part(core);
+        part.scripted.links.push((part.requests.count(), link, event));
+        self.push(core, request);
+    }
+
+    /// Has it lock the cores below `core_count` as a whole, and do `leg` on all of them. Returns its script.
+    pub(super) fn push_for_all(&mut self, leg: Option<Leg>, core_count: u32) -> &mut Script {
+        for core in 0..core_count {
+            self.part(core);
+        }
+        let script = self.begin_stage();
+        script.is_exclusive = true;
+        script.legs.extend(leg.map(|leg| match leg {
+            Leg::Flush(databases) => Leg::Flush(script.databases.stored_in(databases)),
+            Leg::Count(database) => Leg::Count(script.databases.stored(database)),
+            Leg::Requests { .. } => unreachable!("they are of one core"),
+        }));
+        self.begin_stage()
+    }
+
+    /// Whether it locks all cores as a whole.
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.script.as_ref().is_some_and(|script| script.is_exclusive)
+    }
+
+    /// How many flushes it has made among other commands.
+    pub fn flushes(&self) -> usize {
+        let scripts = self.script.iter().filter(|_| self.verdict == Verdict::Performed);
+        scripts.flat_map(|script| &script.legs).filter(|leg| matches!(leg, Leg::Flush(_))).count()
+    }
+
+    /// The next number of keys that it has found.
+    pub(super) fn next_count(&mut self) -> u64 {
+        self.script.as_mut().and_then(|script| script.counts.pop()).expect("they were counted")
+    }
+
+    /// Has its script begin anew.
+    pub(super) fn rewind(&mut self) {
+        let Some(script) = &mut self.script else { return };
+        script.due = (0, 0);
+        for Part { scripted, .. } in &mut self.parts {
+            (scripted.cursor, scripted.held) = ((0, 0), Vec::new());
+        }
+    }
+
+    /// Adds up how long the answers may be, once all keys are locked: a value may be read where it was moved to.
+    /// `most` is the length of the longest one.
+    pub(super) fn estimate(&mut self, most: usize, budget: &mut u32) -> Result<(), Pause> {
+        let is_top = self.due + 1 == self.parts.len() && self.verdict == Verdict::Performed;
+        let Some(script) = self.script.as_mut().filter(|_| is_top) else { return Ok(()) };
+        while let Some(&leg) = script.legs.get(script.due.0) {
+            if let Leg::Requests { core, end } = leg {
+                let at = place_of(&self.parts, core);
+                let part = &mut self.parts[at];
+                while let (position, number) = part.scripted.cursor
+                    && number < end
+                {
+                    *budget = budget.checked_sub(1).ok_or(Pause::Turn)?;
+                    let (message, next) = part.requests.at(position).expect("as many as its legs");
+                    let request = decoded(message, &DatabaseMap::default());
+                    let step = (part.role(number), &request, message.len());
+                    let held = || part.scripted.held[number] as usize;
+                    let value_bytes = self.expected.step_bytes(step, most, held);
+                    self.expected_bytes += SHORT_ANSWER_BYTES + request.key.len() + value_bytes;
+                    part.scripted.cursor = (next, number + 1);
+                }
+            }
+            script.due.0 += 1;
+        }
+        self.expected_bytes += self.expected.carried_bytes_max();
+        self.rewind();
+        Ok(())
+    }
+}
+
+/// Where the part of `core` is.
+fn place_of(parts: &[Part], core: u32) -> usize {
+    parts.binary_search_by_key(&core, |part| part.core).expect("every leg has its part")
+}
+
+impl Engine {
+    /// Follows a script as far as it stays here. Returns the core that is due next, which is the last one if the
+    /// way down begins.
+    pub(super) fn follow_script(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<u32, Pause> {
+        loop {
+            let script = transaction.script.as_mut().expect("it follows one");
+            let (due, visited) = script.due;
+            let Some(&leg) = script.legs.get(due) else {
+                script.counts.reverse();
+                script.chain = Chain::default();
+                transaction.due = transaction.parts.len() - 1;
+                transaction.enter(Phase::Performing);
+                return Ok(transaction.parts[transaction.due].core);
+            };
+            let core = match leg {
+                Leg::Requests { core, .. } => core,
+                Leg::Flush(_) | Leg::Count(_) => transaction.parts[visited].core,
+            };
+            if core != self.config.core {
+                return Ok(core);
+            }
+            if let Leg::Requests { end, .. } = leg {
+                self.perform_leg(transaction, end, now, budget)?;
+                transaction.script.as_mut().expect("it follows one").due.0 += 1;
+                continue;
+            }
+            if *budget == 0 {
+                return Err(Pause::Turn);
+            }
+            *budget = budget.saturating_sub(ALL_KEYS_REQUESTS);
+            if let Leg::Flush(databases) = leg {
+                self.flush_now(databases);
+            } else if let Leg::Count(database) = leg {
+                let stored = self.transactions.databases.stored(database);
+                let before = if visited == 0 { None } else { script.counts.pop() };
+                script
+                    .counts
+                    .push(before.unwrap_or(0) + self.shard.database_items()[stored.index()]);
+            }
+            let is_last = visited + 1 == transaction.parts.len();
+            script.due = if is_last { (due + 1, 0) } else { (due, visited + 1) };
+        }
+    }
+
+    /// Performs the requests of this core's part up to number `end`.
+    fn perform_leg(
+        &mut self,
+        transaction: &mut Transaction,
+        end: usize,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        let due = place_of(&transaction.parts, self.config.core);
+        transaction.due = due;
+        (transaction.position, transaction.number) = transaction.parts[due].scripted.cursor;
+        let noted = self.shard.changes_noted();
+        let outcome = self.perform_until(transaction, end, now, budget);
+        self.shard.sign_changes(noted, transaction.client.number());
+        transaction.parts[due].scripted.cursor = (transaction.position, transaction.number);
+        outcome
+    }
+
+    /// Performs a link of a script's chain. Returns for how many requests the bytes count that it has moved.
+    pub(super) fn perform_link(
+        &mut self,
+        script: &mut Script,
+        (link, event): (Link, Option<KeyEvent>),
+        request: &Request<'_>,
+        now: Instant,
+        answers: &mut Messages,
+    ) -> u32 {
+        let (noted, before) = (self.shard.changes_noted(), script.chain.bytes());
+        let perform = |request: &Request<'_>, show: &mut dyn FnMut(&Response<'_>)| {
+            if request.operation.may_change() {
+                self.perform_alone(request, now, show);
+            } else {
+                show(&self.shard.execute(request, now));
+            }
+        };
+        script.chain.follow((link, request), perform, |response| answers.push_answer(response));
+        if let Some(event) = event {
+            self.shard.name_changes(noted, event);
+        }
+        quantum::of_input(before + script.chain.bytes())
+    }
+}
