@@ -105,6 +105,11 @@ fn clients_that_verify_certificates_are_served_over_tls() {
 }
 
 #[test]
+fn pylibmc_is_served_through_a_tunnel_that_verifies_certificates() {
+    run("tunnel.py");
+}
+
+#[test]
 fn the_console_works_in_a_browser() {
     run("console.py");
 }
