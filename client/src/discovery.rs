@@ -3,6 +3,7 @@
 //! One address is enough: the node there lists all nodes with their cores in its answer to HELLO.
 //! While load runs, a thread repeats HELLO: every second in a cluster, and soon after a lost
 //! connection. The result becomes new [`Routes`], which the load threads adopt between two turns.
+//! Cluster-aware clients of Redis do the same with `CLUSTER SLOTS`.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +18,7 @@ use crate::address::Address;
 use crate::hello::hello;
 use crate::login::Login;
 use crate::routes::{LaidNode, Layout, Routes};
+use crate::slots::{self, Moved};
 
 /// Time limit for an answer to HELLO, at first and later.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -43,6 +45,8 @@ struct Source {
     asked: Address,
     login: Option<Login>,
     shard_ports: bool,
+    /// Whether nodes are asked for their slots, in Redis' protocol.
+    by_slots: bool,
     endpoints_max: usize,
 }
 
@@ -78,9 +82,22 @@ impl Directory {
         shard_ports: bool,
         endpoints_max: usize,
     ) -> Result<Self, String> {
-        let login = login.cloned();
-        let source = Source { asked: asked.clone(), login, shard_ports, endpoints_max };
-        let told = source.ask(asked, PATIENCE)?;
+        let (asked, login) = (asked.clone(), login.cloned());
+        Self::of(Source { asked, login, shard_ports, by_slots: false, endpoints_max })
+    }
+
+    /// The same for a cluster-aware client of Redis, which needs an endpoint for every master.
+    pub fn discover_slots(
+        asked: &Address,
+        login: Option<&Login>,
+        endpoints_max: usize,
+    ) -> Result<Self, String> {
+        let (asked, login) = (asked.clone(), login.cloned());
+        Self::of(Source { asked, login, shard_ports: false, by_slots: true, endpoints_max })
+    }
+
+    fn of(source: Source) -> Result<Self, String> {
+        let told = source.ask(&source.asked, PATIENCE)?;
         let routes = Routes::new(told.layout)?;
         let version = AtomicU64::new(0);
         Ok(Self { source: Some(source), version, ..Self::fixed(routes) })
@@ -117,6 +134,19 @@ impl Directory {
             self.signal().lost = true;
             self.changed.notify_all();
         }
+    }
+
+    /// Reports a redirection: its slot moves at once, and the nodes are asked about the others.
+    /// Whether these routes follow redirections.
+    pub fn note_moved(&self, moved: &Moved) -> bool {
+        let Some(source) = self.source.as_ref().filter(|source| source.by_slots) else {
+            return false;
+        };
+        if let Some(layout) = moved.applied(self.current().layout(), source.endpoints_max) {
+            self.take(layout);
+        }
+        self.note_lost();
+        true
     }
 
     /// Ends [`Directory::watch`].
@@ -191,6 +221,15 @@ impl Directory {
 
 impl Source {
     fn ask(&self, address: &Address, patience: Duration) -> Result<NodeFacts, String> {
+        if self.by_slots {
+            let layout = slots::ask(address, self.login.as_ref(), patience)?;
+            return match layout.nodes.len() {
+                count if count > self.endpoints_max => {
+                    Err(format!("{count} nodes need a connection each, in every thread"))
+                }
+                _ => Ok(NodeFacts { epoch: 0, layout }),
+            };
+        }
         let answer = hello(address, self.login.as_ref(), patience)?;
         let topology = read(address, &answer)?;
         self.lay_out(address, &topology).map_err(|words| format!("{address}: {words}"))
@@ -204,7 +243,7 @@ impl Source {
             nodes => nodes.iter().map(|node| self.lay_node(asked, topology, node)).collect(),
         };
         let hot_keys = topology.hot_keys.clone();
-        let mut layout = Layout { parameters: RingParameters::default(), nodes, hot_keys };
+        let mut layout = Layout { nodes, hot_keys, ..Layout::one(asked.clone()) };
         if let (Some(ring), true) = (topology.ring, layout.nodes.len() > 1) {
             layout.parameters = parameters(ring)?;
         }
@@ -246,7 +285,8 @@ impl Source {
 pub fn find_cores(node: &mut LaidNode, login: Option<&Login>) -> Result<(), String> {
     let Some(asked) = node.endpoints.first().cloned() else { return Ok(()) };
     let login = login.cloned();
-    let source = Source { asked, login, shard_ports: true, endpoints_max: usize::MAX };
+    let source =
+        Source { asked, login, shard_ports: true, by_slots: false, endpoints_max: usize::MAX };
     let answer = hello(&source.asked, source.login.as_ref(), PATIENCE)?;
     let topology = read(&source.asked, &answer)?;
     let told = source.lay_node(&source.asked, &topology, &itself(&topology));
@@ -286,7 +326,8 @@ mod tests {
     use super::*;
 
     fn source(asked: &str, shard_ports: bool) -> Source {
-        Source { asked: asked.parse().unwrap(), login: None, shard_ports, endpoints_max: 100 }
+        let asked = asked.parse().unwrap();
+        Source { asked, login: None, shard_ports, by_slots: false, endpoints_max: 100 }
     }
 
     fn node(id: &str, last: u8) -> TopologyNode<'_> {

@@ -13,13 +13,7 @@ use crate::login::Login;
 /// A node's answer to HELLO, within `limit`. It also logs in, if there is a `login`.
 pub fn hello(address: &Address, login: Option<&Login>, limit: Duration) -> Result<Vec<u8>, String> {
     let failed = |error: std::io::Error| format!("{address}: {error}");
-    let domain = Domain::from(i32::from(address.socket().family()));
-    let mut socket = Socket::new(domain, Type::STREAM, None).map_err(failed)?;
-    match address.socket().is_unix() {
-        true => socket.connect(address.socket()).map_err(failed)?,
-        false => socket.connect_timeout(address.socket(), limit).map_err(failed)?,
-    }
-    socket.set_read_timeout(Some(limit)).map_err(failed)?;
+    let mut socket = connect(address, limit).map_err(failed)?;
     let mut request = Vec::new();
     let value = login.map(|login| login_value(&login.credentials())).unwrap_or_default();
     Frame { value: &value, ..Frame::new(Opcode::Hello, 1) }.encode(&mut request);
@@ -53,8 +47,20 @@ pub fn hello(address: &Address, login: Option<&Login>, limit: Duration) -> Resul
     }
 }
 
+/// A connection that waits no longer than `limit` for anything to arrive.
+pub(crate) fn connect(address: &Address, limit: Duration) -> std::io::Result<Socket> {
+    let domain = Domain::from(i32::from(address.socket().family()));
+    let socket = Socket::new(domain, Type::STREAM, None)?;
+    match address.socket().is_unix() {
+        true => socket.connect(address.socket())?,
+        false => socket.connect_timeout(address.socket(), limit)?,
+    }
+    socket.set_read_timeout(Some(limit))?;
+    Ok(socket)
+}
+
 /// The beginning of an answer as one line of text.
-fn shown(bytes: &[u8]) -> String {
+pub(crate) fn shown(bytes: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 48;
     let cut = if bytes.len() > SHOWN_BYTES_MAX { "..." } else { "" };
     format!("{}{cut}", bytes[..bytes.len().min(SHOWN_BYTES_MAX)].escape_ascii())

@@ -8,6 +8,7 @@
 use std::cell::Cell;
 
 use ringlane_protocol::compact::HotRoute;
+use ringlane_ring::slot_of;
 use ringlane_ring::{Ring, RingNode, RingParameters};
 use ringlane_types::hash::core_of;
 
@@ -22,6 +23,8 @@ pub struct Layout {
     pub nodes: Vec<LaidNode>,
     /// Keys whose reads are spread over several nodes.
     pub hot_keys: Vec<HotRoute>,
+    /// For each of Redis' slots the place of its node; empty where the ring decides.
+    pub slots: Vec<u16>,
 }
 
 /// One node.
@@ -47,7 +50,7 @@ pub struct Routes {
     layout: Layout,
     endpoints: Vec<Address>,
     nodes: Vec<Node>,
-    /// Maps keys to nodes; `None` with one node.
+    /// Maps keys to nodes; `None` with one node, or with slots.
     ring: Option<Ring>,
     /// Serves the keys of unreachable nodes.
     fallback: usize,
@@ -89,7 +92,12 @@ impl Layout {
     /// One server at one address.
     pub fn one(address: Address) -> Self {
         let nodes = vec![LaidNode::at("", 1, address)];
-        Self { parameters: RingParameters::default(), nodes, hot_keys: Vec::new() }
+        Self {
+            parameters: RingParameters::default(),
+            nodes,
+            hot_keys: Vec::new(),
+            slots: Vec::new(),
+        }
     }
 
     /// Nodes listed on the command line.
@@ -98,7 +106,7 @@ impl Layout {
         let mut nodes: Vec<LaidNode> = nodes.iter().map(laid).collect();
         // The ring numbers nodes by their ids in order.
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        Self { parameters, nodes, hot_keys: Vec::new() }
+        Self { parameters, nodes, hot_keys: Vec::new(), slots: Vec::new() }
     }
 
     /// Reduces the layout to at most `max` endpoints, at least one: first each node to one address,
@@ -131,7 +139,7 @@ impl Routes {
         let fallback = nodes.iter().position(|node| node.cores > 0);
         let fallback = fallback.ok_or("no node can be reached")?;
         let mut ring = None;
-        if nodes.len() > 1 {
+        if nodes.len() > 1 && layout.slots.is_empty() {
             let members = layout.nodes.iter().map(|node| RingNode {
                 zone: node.zone.as_str().into(),
                 rank: node.rank,
@@ -164,7 +172,8 @@ impl Routes {
     pub fn endpoint(&self, key: &[u8]) -> usize {
         let mut node = match &self.ring {
             Some(ring) => self.nodes[usize::from(ring.owner(ring.point_of(key)).0)],
-            None => self.nodes[0],
+            None if self.layout.slots.is_empty() => self.nodes[0],
+            None => self.nodes[usize::from(self.layout.slots[usize::from(slot_of(key))])],
         };
         if node.cores == 0 {
             node = self.instead(key);
@@ -214,7 +223,12 @@ mod tests {
         let parameters = RingParameters { replicas, ..RingParameters::default() };
         let nodes = [("a", 1), ("b", 2), ("c", 3)];
         let laid = |(id, port)| LaidNode::at(id, 1, address(port));
-        Layout { parameters, nodes: nodes.into_iter().map(laid).collect(), hot_keys: Vec::new() }
+        Layout {
+            parameters,
+            nodes: nodes.into_iter().map(laid).collect(),
+            hot_keys: Vec::new(),
+            slots: Vec::new(),
+        }
     }
 
     #[test]

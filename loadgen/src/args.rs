@@ -199,6 +199,9 @@ pub(crate) struct TargetArgs {
     /// Binary protocol: do not send keys to their core's own port, even if the server offers it.
     #[arg(long)]
     pub no_shard_ports: bool,
+    /// Redis' protocol: send each key to the master of its slot, by CLUSTER SLOTS and MOVED.
+    #[arg(long, conflicts_with_all = ["nodes", "tls_ca"])]
+    pub redis_cluster: bool,
     /// Protocol to use.
     #[arg(long, value_enum, default_value = "text")]
     pub protocol: Protocol,
@@ -240,7 +243,8 @@ impl TargetArgs {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Workload")]
 pub(crate) struct WorkloadArgs {
-    /// Shares of commands: get, set, delete, incr, multiget.
+    /// Shares of commands: get, set, delete, incr, multiget; in Redis' protocol also exists,
+    /// expire, multiset, and transaction (MULTI, a set for each key, EXEC).
     #[arg(long, default_value = "get=9,set=1")]
     pub mix: Mix,
     /// Number of keys.
@@ -259,11 +263,11 @@ pub(crate) struct WorkloadArgs {
     /// Lengths of values: 32, 10-1000, or weighted 32:50,1KiB:30,100KiB:20.
     #[arg(long, default_value = "32")]
     pub value_bytes: Sizes,
-    /// Exptime of sets in seconds, in the same forms; 0 means never.
+    /// Exptime of sets and expires in seconds, in the same forms; 0 means never, for expires a day.
     #[arg(long, default_value = "0")]
     pub ttl: Sizes,
-    /// Keys in a multiget.
-    #[arg(long, default_value_t = 50)]
+    /// Keys in a multiget, multiset or transaction.
+    #[arg(long, visible_alias = "keys-each", default_value_t = 50)]
     pub multiget_keys: usize,
     /// Write each key that a get missed.
     #[arg(long)]

@@ -50,7 +50,7 @@ pub(crate) struct ClientConnection {
 impl ClientConnection {
     /// A connection with at most `pipeline` requests waiting.
     pub(crate) fn new(protocol: Protocol, workload: &Workload, pipeline: usize) -> Self {
-        let multigets = workload.mix.weight(WorkloadCommand::Multiget) > 0;
+        let multigets = workload.mix.find(WorkloadCommand::has_many_keys).is_some();
         let keys_each = if multigets { workload.multiget_keys } else { 0 };
         Self {
             protocol,
@@ -94,7 +94,7 @@ impl ClientConnection {
         now_ns: u64,
     ) {
         debug_assert!(self.has_room());
-        if request.command == WorkloadCommand::Multiget {
+        if request.command.has_many_keys() {
             let place = (self.pushed % self.pipeline as u64) as usize * self.keys_each;
             self.multiget_keys[place..place + self.keys_each].copy_from_slice(request.keys);
         }
@@ -104,10 +104,9 @@ impl ClientConnection {
         self.pushed += 1;
     }
 
-    /// Logs in, before the first request.
-    pub(crate) fn log_in(&mut self, login: &Login) {
-        crate::wire::login::encode(self.protocol, login, &mut self.output);
-        self.logs_in = true;
+    /// Logs in and chooses the protocol's version, as far as necessary, before the first request.
+    pub(crate) fn log_in(&mut self, login: Option<&Login>) {
+        self.logs_in = crate::wire::login::encode(self.protocol, login, &mut self.output);
     }
 
     /// Whether there is something to be sent.
@@ -126,13 +125,13 @@ impl ClientConnection {
             .then(|| std::mem::replace(&mut self.output, std::mem::take(spare)))
     }
 
-    /// Parses received bytes and passes every complete answer to `answered`.
+    /// Parses received bytes and passes every complete answer, with the keys of its request, to `answered`.
     #[inline]
     pub(crate) fn receive(
         &mut self,
         workload: &Workload,
         bytes: &[u8],
-        answered: impl FnMut(&PendingRequest, AnswerOutcome),
+        answered: impl FnMut(&PendingRequest, &[Wanted], AnswerOutcome),
     ) -> Result<(), Trouble> {
         let mut tunnel = self.tunnel.take();
         let opened = tunnel.as_mut().map_or(Ok(bytes), |tunnel| tunnel.open(bytes));
@@ -149,7 +148,7 @@ impl ClientConnection {
         &mut self,
         workload: &Workload,
         bytes: &[u8],
-        mut answered: impl FnMut(&PendingRequest, AnswerOutcome),
+        mut answered: impl FnMut(&PendingRequest, &[Wanted], AnswerOutcome),
     ) -> Result<(), Trouble> {
         if self.carry.is_empty() {
             let consumed = self.read(workload, bytes, &mut answered)?;
@@ -169,7 +168,7 @@ impl ClientConnection {
         &mut self,
         workload: &Workload,
         input: &[u8],
-        answered: &mut impl FnMut(&PendingRequest, AnswerOutcome),
+        answered: &mut impl FnMut(&PendingRequest, &[Wanted], AnswerOutcome),
     ) -> Result<usize, Trouble> {
         let mut at = 0;
         if self.logs_in {
@@ -186,7 +185,7 @@ impl ClientConnection {
                 });
             };
             let keys = match pending.command {
-                WorkloadCommand::Multiget => {
+                command if command.has_many_keys() => {
                     let place = (self.answered % self.pipeline as u64) as usize * self.keys_each;
                     &self.multiget_keys[place..place + self.keys_each]
                 }
@@ -197,7 +196,7 @@ impl ClientConnection {
                 Decoded::More { consumed } => return Ok(at + consumed),
                 Decoded::Done { consumed, outcome } => {
                     at += consumed;
-                    answered(pending, outcome);
+                    answered(pending, keys, outcome);
                     self.pending.pop_front();
                     self.answered += 1;
                 }

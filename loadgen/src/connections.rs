@@ -21,6 +21,7 @@ use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
 use ringlane_client::address::Address;
 use ringlane_client::routes::Routes;
+use ringlane_client::slots::Moved;
 
 mod reroute;
 
@@ -295,8 +296,8 @@ impl<'a> Connections<'a> {
         let workload = &self.shared.workload;
         let count = self.source.complete(workload, routes, draft, &mut self.keys);
         let (command, _) = draft;
-        let ttl_seconds =
-            if command == WorkloadCommand::Set { self.source.ttl_seconds(workload) } else { 0 };
+        let expires = matches!(command, WorkloadCommand::Set | WorkloadCommand::Expire);
+        let ttl_seconds = if expires { self.source.ttl_seconds(workload) } else { 0 };
         let request = WireRequest { command, keys: &self.keys[..count], ttl_seconds };
         let entry = &mut self.slots[slot as usize];
         if entry.connection.waiting() == 0 {
@@ -373,9 +374,7 @@ impl<'a> Connections<'a> {
                 SocketEvent::Connected { slot } => {
                     let entry = &mut self.slots[slot];
                     (entry.state, entry.backoff) = (State::Open, BACKOFF_FIRST);
-                    if let Some(login) = &self.shared.plan.login {
-                        entry.connection.log_in(login);
-                    }
+                    entry.connection.log_in(self.shared.plan.login.as_ref());
                     entry.connection.tunnel = self.shared.plan.tls.as_ref().map(Connector::connect);
                     entry.progress_ns = now_ns;
                     self.queue_output(slot as u32);
@@ -448,21 +447,26 @@ impl<'a> Connections<'a> {
         let before = *waiting;
         let closed = plan.pace == LoadMode::Closed;
         // Fill a miss: with the value, or the counter.
-        let mut followers = Vec::new();
+        let (mut followers, mut redirected) = (Vec::new(), Vec::new());
         let address = &entry.address;
-        let result = entry.connection.receive(workload, bytes, |pending, outcome| {
+        let result = entry.connection.receive(workload, bytes, |pending, keys, outcome| {
             *waiting -= 1;
             let (hit, hits) = match outcome {
                 AnswerOutcome::Hit(hits) => (true, hits),
                 AnswerOutcome::Miss => (false, 0),
                 AnswerOutcome::Refused(words) => {
-                    faults.count(Fault::ErrorAnswer, 1, || {
-                        format!("{address} answered a {}: {words}", pending.command.name())
-                    });
+                    let moved = Moved::read(&words, address);
+                    let follows = moved.is_some_and(|moved| plan.directory.note_moved(&moved));
+                    redirected.extend(follows.then_some(*pending));
+                    faults.count(
+                        if follows { Fault::Moved } else { Fault::ErrorAnswer },
+                        1,
+                        || format!("{address} answered a {}: {words}", pending.command.name()),
+                    );
                     return;
                 }
             };
-            followers.extend(settle(workload, pending, hit));
+            followers.extend(settle(workload, pending, keys, hit));
             if !window_ns.contains(if closed { &now_ns } else { &pending.due_ns }) {
                 return;
             }
@@ -472,6 +476,9 @@ impl<'a> Connections<'a> {
         });
         if *waiting < before {
             self.answered_ns = now_ns;
+        }
+        if !redirected.is_empty() {
+            self.repeat(&redirected);
         }
         match result {
             Ok(()) => {
@@ -484,13 +491,21 @@ impl<'a> Connections<'a> {
                 self.queue_output(slot);
                 self.list(slot);
             }
-            Err(Trouble::Wrong(wrong)) => {
+            Err(trouble) => self.troubled(slot, trouble),
+        }
+    }
+
+    #[cold]
+    fn troubled(&mut self, slot: u32, trouble: Trouble) {
+        match trouble {
+            Trouble::Wrong(wrong) => {
                 self.shared.wrong.lock().expect("no thread panics with it").get_or_insert(wrong);
                 self.shared.stop.store(true, Ordering::Relaxed);
             }
-            Err(Trouble::Unspoken { expected, received }) => {
+            Trouble::Unspoken { expected, received } => {
+                let address = &self.slots[slot as usize].address;
                 self.faults.count(Fault::Protocol, 1, || {
-                    let name = plan.protocol.name();
+                    let name = self.shared.plan.protocol.name();
                     format!(
                         "{address} does not speak the {name} protocol: expected {expected}, got \
                          \"{received}\""
@@ -558,11 +573,16 @@ impl Slot {
 
 /// Reports an answer to the workload, and returns the request that must follow it.
 #[inline]
-fn settle(workload: &Workload, pending: &PendingRequest, hit: bool) -> Option<Draft> {
+fn settle(
+    workload: &Workload,
+    pending: &PendingRequest,
+    keys: &[Wanted],
+    hit: bool,
+) -> Option<Draft> {
     let key = pending.wanted.key;
     match pending.command {
         // A refused write never gets here: it may or may not have had an effect.
-        WorkloadCommand::Set | WorkloadCommand::Delete => workload.written(key),
+        command if command.writes() => keys.iter().for_each(|wanted| workload.written(wanted.key)),
         WorkloadCommand::Get if !hit && workload.cache_aside => {
             return Some((WorkloadCommand::Set, key));
         }

@@ -21,10 +21,12 @@ pub(crate) enum Fault {
     ErrorAnswer,
     /// A request was in flight when its connection was lost.
     Lost,
+    /// The server named another one for the key, which was then asked.
+    Moved,
 }
 
 impl Fault {
-    const ALL: [Fault; 8] = [
+    const ALL: [Fault; 9] = [
         Fault::Refused,
         Fault::Unreachable,
         Fault::Reset,
@@ -33,6 +35,7 @@ impl Fault {
         Fault::Protocol,
         Fault::ErrorAnswer,
         Fault::Lost,
+        Fault::Moved,
     ];
 
     /// The name used in reports.
@@ -46,6 +49,7 @@ impl Fault {
             Fault::Protocol => "not the protocol",
             Fault::ErrorAnswer => "error answer",
             Fault::Lost => "request lost with its connection",
+            Fault::Moved => "redirected",
         }
     }
 

@@ -35,7 +35,10 @@ impl LatencyClass {
     /// `get hit`, `set` and so on.
     pub(crate) fn name(self) -> String {
         match (self.command, self.hit) {
-            (WorkloadCommand::Set, _) => "set".into(),
+            (
+                WorkloadCommand::Set | WorkloadCommand::Multiset | WorkloadCommand::Transaction,
+                _,
+            ) => self.command.name().into(),
             (command, true) => format!("{} hit", command.name()),
             (command, false) => format!("{} miss", command.name()),
         }

@@ -64,7 +64,7 @@ pub(crate) struct SecondCounts {
 pub(crate) struct Totals {
     /// Requests answered.
     pub answers: u64,
-    /// Keys requested by gets and multigets.
+    /// Keys requested by gets, multigets, exists and expires.
     pub keys_asked: u64,
     /// Keys found among these.
     pub keys_hit: u64,
@@ -78,7 +78,7 @@ impl Totals {
     pub(crate) fn count(&mut self, workload: &Workload, command: WorkloadCommand, hits: u32) {
         self.answers += 1;
         let asked = match command {
-            WorkloadCommand::Get => 1,
+            WorkloadCommand::Get | WorkloadCommand::Exists | WorkloadCommand::Expire => 1,
             WorkloadCommand::Multiget => workload.multiget_keys as u64,
             _ => return,
         };

@@ -127,15 +127,19 @@ pub(crate) fn measure(
     Ok(Measured { summary: Summary::of(name, plan, workload, &mut outcome), failure })
 }
 
-/// Writes all keys if requested, and reports it.
+/// Checks that the protocol has the commands of the mix; writes all keys if requested, and reports it.
 pub(crate) fn prepare(plan: &Plan, workload: &Workload, populate: Populate) -> Result<(), Error> {
+    let foreign = workload.mix.find(WorkloadCommand::is_redis_only);
+    if let Some(command) = foreign.filter(|_| !plan.protocol.is_redis()) {
+        return Err(Error::Setup(format!("{} needs --protocol redis or redis3", command.name())));
+    }
     let wanted = match populate {
         Populate::Yes => true,
         Populate::No => false,
         Populate::Auto => {
-            let reads = [WorkloadCommand::Get, WorkloadCommand::Multiget]
-                .map(|command| workload.mix.weight(command));
-            reads != [0, 0] && unready(plan, workload)?
+            use WorkloadCommand::{Exists, Expire, Get, Multiget};
+            let reads = |command| matches!(command, Get | Multiget | Exists | Expire);
+            workload.mix.find(reads).is_some() && unready(plan, workload)?
         }
     };
     if wanted {
@@ -320,7 +324,7 @@ pub(crate) fn plan(target: &args::TargetArgs, load: &args::Load) -> Result<Plan,
 }
 
 /// The routes: as given on the command line, as described by the server at `address` in the binary
-/// protocol, or all to that server. At most as many endpoints as each thread has connections.
+/// protocol or by its slots, or all to that server. At most as many endpoints as each thread has connections.
 pub(crate) fn directory(
     address: &Address,
     target: &args::TargetArgs,
@@ -337,6 +341,10 @@ pub(crate) fn directory(
             ..RingParameters::default()
         };
         named(&target.nodes, parameters, (shard_ports, login.as_ref()), connections / threads)
+    } else if target.redis_cluster && !target.protocol.is_redis() {
+        Err("--redis-cluster needs --protocol redis or redis3".into())
+    } else if target.redis_cluster {
+        Directory::discover_slots(address, login.as_ref(), connections / threads)
     } else if discovers {
         Directory::discover(address, login.as_ref(), shard_ports, connections / threads)
     } else {

@@ -155,7 +155,7 @@ impl RequestSource {
         keys: &mut [Wanted],
     ) -> usize {
         keys[0] = workload.wanted(command, key);
-        if command != WorkloadCommand::Multiget {
+        if !command.has_many_keys() {
             return 1;
         }
         let endpoint = match routes.is_single() {
@@ -208,6 +208,11 @@ impl RequestSource {
         if let Kind::Once { again, .. } = &mut self.kind {
             again.push_back((command, key));
         }
+    }
+
+    /// Makes a draft the next one of its endpoint.
+    pub(crate) fn put_back(&mut self, endpoint: usize, draft: Draft) {
+        self.aside[endpoint].push_front(draft);
     }
 
     /// Whether [`RequestSource::draw`] would yield nothing and nothing is set aside.

@@ -100,12 +100,12 @@ fn three(number: u8, flags: &[&str]) -> Option<Vec<Node>> {
     Some(nodes)
 }
 
-fn ringload(address: SocketAddr, arguments: &[&str]) -> Command {
+fn ringload(address: SocketAddr, protocol: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new("timeout");
     command
         .args(["60", env!("CARGO_BIN_EXE_ringload")])
         .args(arguments)
-        .args(["--address", &address.to_string(), "--protocol", "binary", "--quiet"])
+        .args(["--address", &address.to_string(), "--protocol", protocol, "--quiet"])
         .args(["--keys", "3000", "--connections", "12"]);
     command
 }
@@ -120,7 +120,7 @@ fn one_address_is_enough_and_no_request_is_forwarded() {
     let flags = ["run", "--closed", "--seconds", "2", "--warmup", "0"];
     for more in [&["--pipeline", "8"][..], &["--no-shard-ports"], &["--mix", "multiget=1,set=1"]] {
         let before: Vec<u64> = nodes.iter().map(|node| node.figure("forwarded")).collect();
-        let output = ringload(nodes[1].address(), &[&flags[..], more].concat()).output();
+        let output = ringload(nodes[1].address(), "binary", &[&flags[..], more].concat()).output();
         let output = output.expect("timeout is part of coreutils");
         assert!(output.status.success(), "{}", words(&output));
         let ports = if more == ["--no-shard-ports"] { 3 } else { 6 };
@@ -128,6 +128,28 @@ fn one_address_is_enough_and_no_request_is_forwarded() {
         assert!(words(&output).contains(&said), "{}", words(&output));
         let after: Vec<u64> = nodes.iter().map(|node| node.figure("forwarded")).collect();
         assert_eq!(before, after, "{more:?}: {}", words(&output));
+    }
+}
+
+#[test]
+fn a_client_of_redis_is_served_by_any_node_and_spares_the_hop_if_it_knows_the_slots() {
+    let Some(nodes) = three(3, &["--redis-port", "16379", "--redis-cluster"]) else { return };
+    let forwarded = || nodes.iter().map(|node| node.figure("forwarded")).sum::<u64>();
+    let single = "get=4,set,delete,incr,exists,expire";
+    let many =
+        ["--mix", "multiget,multiset,transaction", "--keys-each", "5", "--key-prefix", "{a}"];
+    for (protocol, more) in [
+        ("redis", &["--redis-cluster", "--mix", single][..]),
+        ("redis3", &[&many[..], &["--redis-cluster"]].concat()),
+        ("redis3", &["--mix", single]),
+    ] {
+        let flags = ["run", "--rate", "300", "--seconds", "1.5", "--warmup", "0"];
+        let (address, before) = ((nodes[1].ip, 16379).into(), forwarded());
+        let output = ringload(address, protocol, &[&flags[..], more].concat()).output();
+        let output = output.expect("timeout is part of coreutils");
+        assert!(output.status.success(), "{}", words(&output));
+        assert!(!words(&output).contains("error answer"), "{}", words(&output));
+        assert_eq!(forwarded() == before, more.contains(&"--redis-cluster"), "{more:?}");
     }
 }
 
@@ -143,7 +165,7 @@ fn a_node_that_dies_is_not_asked_any_more_once_the_others_know() {
     // Replicas may answer a read beside a write in either way.
     let flags = ["run", "--rate", "2000", "--seconds", "12", "--warmup", "0", "--json", json];
     let flags = [&flags[..], &["--verify", "content", "--timeout", "1s"]].concat();
-    let mut run = ringload(nodes[0].address(), &flags);
+    let mut run = ringload(nodes[0].address(), "binary", &flags);
     let run = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("a process");
     std::thread::sleep(Duration::from_secs(4));
     nodes[2].child.kill().expect("it runs");

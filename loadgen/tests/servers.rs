@@ -1,5 +1,7 @@
 //! The tool as a whole, against servers that behave and servers that do not.
 
+#[path = "servers/redis.rs"]
+mod redis;
 #[path = "servers/mod.rs"]
 mod servers;
 

@@ -80,7 +80,8 @@ fn compare_row(
         return Ok(None);
     }
     // Address, routes and protocol differ per contender.
-    let target = args::TargetArgs { protocol: Protocol::Text, ..row.target.clone() };
+    let target =
+        args::TargetArgs { protocol: Protocol::Text, redis_cluster: false, ..row.target.clone() };
     let plan = run::plan(&target, &row.load)?;
     for (place, contender) in contenders.iter_mut().enumerate() {
         let known = compare.pids.get(place).copied();

@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn the_tables_of_this_repository_are_read() {
-        for table in ["rows", "own-rows"] {
+        for table in ["rows", "own-rows", "redis-rows", "lock-rows"] {
             let path = format!("{}/../benches/compare/{table}", env!("CARGO_MANIFEST_DIR"));
             let text = std::fs::read_to_string(&path).expect(&path);
             let mut rows = 0;

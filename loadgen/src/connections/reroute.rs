@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::{Connections, State};
+use crate::connection::PendingRequest;
 use crate::source::endpoint_of;
 use ringlane_client::routes::Routes;
 
@@ -21,6 +22,24 @@ impl Connections<'_> {
             self.version = version;
             self.reroute(self.shared.plan.directory.current());
         }
+    }
+
+    /// Makes redirected requests again, ahead of others. In the open loop their time keeps counting.
+    #[cold]
+    pub(super) fn repeat(&mut self, redirected: &[PendingRequest]) {
+        for pending in redirected.iter().rev() {
+            let draft = (pending.command, pending.wanted.key);
+            // By the routes in use: adopting the new ones takes it along.
+            let endpoint = endpoint_of(&self.shared.workload, &self.routes, draft);
+            if self.schedule.is_some() {
+                self.backlog[endpoint].push_front((pending.due_ns, draft));
+                self.backlog_count += 1;
+            } else {
+                self.source.put_back(endpoint, draft);
+            }
+        }
+        // Idle connections may have work now.
+        (0..self.slots.len() as u32).for_each(|slot| self.list(slot));
     }
 
     #[cold]

@@ -388,7 +388,7 @@ impl SecondSummary {
 
 impl WorkloadFacts {
     fn of(job: Job, workload: &Workload) -> Self {
-        let multigets = workload.mix.weight(crate::workload::mix::WorkloadCommand::Multiget) > 0;
+        let multigets = workload.mix.find(|command| command.has_many_keys()).is_some();
         Self {
             mix: match job {
                 Job::Mix => workload.mix.to_string(),

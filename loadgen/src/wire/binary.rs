@@ -54,6 +54,7 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
             }
             entries.finish();
         }
+        other => unreachable!("{other:?} is refused before the load"),
     }
 }
 
@@ -72,6 +73,7 @@ pub(crate) fn decode(
         WorkloadCommand::Incr => Opcode::Incr,
         WorkloadCommand::Create => Opcode::Add,
         WorkloadCommand::Multiget => Opcode::Mget,
+        other => unreachable!("{other:?} is refused before the load"),
     };
     let mut at = 0;
     loop {

@@ -1,15 +1,21 @@
-//! The first request of a connection to a server that wants to know its users.
+//! The first request of a connection to a server that wants to know its users, or that is to
+//! speak version 3 of Redis' protocol.
 
 use super::{Protocol, Trouble};
 use crate::workload::values::shown;
 use ringlane_client::login::Login;
+use ringlane_client::resp::{RespValue, Unread, command};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::{Opcode, Status, login_value};
 
-/// Appends the request.
-pub(crate) fn encode(protocol: Protocol, login: &Login, out: &mut Vec<u8>) {
-    let Login { user, password } = login;
-    let bulk = |word: &str| format!("${}\r\n{word}\r\n", word.len());
+/// Appends the request, if one is needed; whether it is.
+pub(crate) fn encode(protocol: Protocol, login: Option<&Login>, out: &mut Vec<u8>) -> bool {
+    let Some(login @ Login { user, password }) = login else {
+        if protocol == Protocol::Redis3 {
+            command(&["HELLO", "3"], out);
+        }
+        return protocol == Protocol::Redis3;
+    };
     match protocol {
         Protocol::Text | Protocol::Meta => {
             let length = user.len() + 1 + password.len();
@@ -20,11 +26,10 @@ pub(crate) fn encode(protocol: Protocol, login: &Login, out: &mut Vec<u8>) {
             let value = login_value(&login.credentials());
             Frame { value: &value, ..Frame::new(Opcode::Hello, 0) }.encode(out);
         }
-        Protocol::Redis => {
-            let request = format!("*3\r\n{}{}{}", bulk("AUTH"), bulk(user), bulk(password));
-            out.extend_from_slice(request.as_bytes());
-        }
+        Protocol::Redis => command(&["AUTH", user, password], out),
+        Protocol::Redis3 => command(&["HELLO", "3", "AUTH", user, password], out),
     }
+    true
 }
 
 /// Reads the answer: its length, or `None` if it has not wholly arrived. Any but that to a right password is
@@ -37,6 +42,13 @@ pub(crate) fn decode(protocol: Protocol, input: &[u8]) -> Result<Option<usize>, 
     let welcome: &[u8] = match protocol {
         Protocol::Text | Protocol::Meta => b"STORED\r\n",
         Protocol::Redis => b"+OK\r\n",
+        Protocol::Redis3 => {
+            return match RespValue::read(input) {
+                Ok((RespValue::Map(_), length)) => Ok(Some(length)),
+                Err(Unread::Incomplete) => Ok(None),
+                _ => Err(refused()),
+            };
+        }
         Protocol::Binary => {
             return match ResponseFrame::decode(input) {
                 Ok(Some((answer, length))) if answer.status == Status::Ok => Ok(Some(length)),
@@ -61,6 +73,7 @@ mod tests {
         for (protocol, welcome, refusal) in [
             (Protocol::Text, &b"STORED\r\n"[..], &b"CLIENT_ERROR authentication failure\r\n"[..]),
             (Protocol::Redis, b"+OK\r\n", b"-WRONGPASS\r\n"),
+            (Protocol::Redis3, b"%1\r\n$7\r\nmodules\r\n*0\r\n", b"-NOPROTO\r\n"),
             (
                 Protocol::Binary,
                 &[0x82, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],

@@ -56,6 +56,7 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
             workload.keys.write_counter(key, out);
             out.extend_from_slice(b" 1 MA\r\n0\r\n");
         }
+        other => unreachable!("{other:?} is refused before the load"),
     }
 }
 

@@ -26,8 +26,10 @@ pub(crate) enum Protocol {
     Meta,
     /// Ringlane's compact binary protocol.
     Binary,
-    /// Redis' protocol.
+    /// Redis' protocol, version 2.
     Redis,
+    /// Redis' protocol, version 3.
+    Redis3,
 }
 
 impl Protocol {
@@ -38,7 +40,13 @@ impl Protocol {
             Protocol::Meta => "meta",
             Protocol::Binary => "binary",
             Protocol::Redis => "redis",
+            Protocol::Redis3 => "redis3",
         }
+    }
+
+    /// Whether it is a version of Redis' protocol.
+    pub(crate) const fn is_redis(self) -> bool {
+        matches!(self, Protocol::Redis | Protocol::Redis3)
     }
 }
 
@@ -47,9 +55,9 @@ impl Protocol {
 pub(crate) struct WireRequest<'a> {
     /// What to do.
     pub command: WorkloadCommand,
-    /// The key; the keys of a multiget.
+    /// The key, or all of a command that has many.
     pub keys: &'a [Wanted],
-    /// Exptime of a set in seconds.
+    /// Exptime of a set or expire in seconds.
     pub ttl_seconds: u32,
 }
 
@@ -123,6 +131,8 @@ pub(crate) struct AnswerDecoder {
     /// Binary: whether the answer goes on after the value. Redis: whether its number of values has been
     /// read.
     more: bool,
+    /// Redis: the first error among the answers to a transaction.
+    refusal: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -157,7 +167,7 @@ pub(crate) fn encode(
         Protocol::Text => text::encode(workload, request, out),
         Protocol::Meta => meta::encode(workload, request, out),
         Protocol::Binary => binary::encode(workload, request, out),
-        Protocol::Redis => redis::encode(workload, request, out),
+        Protocol::Redis | Protocol::Redis3 => redis::encode(workload, request, out),
     }
 }
 
@@ -175,7 +185,8 @@ impl AnswerDecoder {
             Protocol::Text => text::decode(self, workload, asked, input),
             Protocol::Meta => meta::decode(self, workload, asked, input),
             Protocol::Binary => binary::decode(self, workload, asked, input),
-            Protocol::Redis => redis::decode(self, workload, asked, input),
+            Protocol::Redis => redis::decode(self, workload, asked, input, b"$-1"),
+            Protocol::Redis3 => redis::decode(self, workload, asked, input, b"_"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Redis' protocol, version 2, from the client's side.
+//! Redis' protocol, versions 2 and 3, from the client's side.
 
 use super::{
     AnswerDecoder, AnswerOutcome, Asked, Decoded, Stage, Trouble, WireRequest, line_bytes,
@@ -8,10 +8,13 @@ use crate::workload::keys::KEY_BYTES_MAX;
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
 
+/// What an expire sets where sets give no exptime: keys outlast the run.
+const EXPIRE_SECONDS: u32 = 86_400;
+
 /// Appends a request.
 #[inline]
 pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>) {
-    let Wanted { key, version } = request.keys[0];
+    let Wanted { key, .. } = request.keys[0];
     let mut room = [0; KEY_BYTES_MAX];
     match request.command {
         WorkloadCommand::Get => {
@@ -30,13 +33,10 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
             let expires = request.ttl_seconds > 0;
             out.extend_from_slice(if expires { b"*5\r\n" } else { b"*3\r\n" });
             out.extend_from_slice(b"$3\r\nSET\r\n");
-            string(workload.keys.spell(key, &mut room), out);
-            length(workload.values.value_bytes(key), out);
-            workload.values.write(key, workload.stamp(version), out);
-            out.extend_from_slice(b"\r\n");
+            item(workload, request.keys[0], &mut room, out);
             if expires {
                 string(b"EX", out);
-                string(request.ttl_seconds.to_string().as_bytes(), out);
+                number(request.ttl_seconds, out);
             }
         }
         WorkloadCommand::Delete => {
@@ -52,7 +52,46 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
             string(workload.keys.spell_counter(key, &mut room), out);
             string(b"0", out);
         }
+        WorkloadCommand::Exists => {
+            out.extend_from_slice(b"*2\r\n$6\r\nEXISTS\r\n");
+            string(workload.keys.spell(key, &mut room), out);
+        }
+        WorkloadCommand::Expire => {
+            out.extend_from_slice(b"*3\r\n$6\r\nEXPIRE\r\n");
+            string(workload.keys.spell(key, &mut room), out);
+            number(if request.ttl_seconds > 0 { request.ttl_seconds } else { EXPIRE_SECONDS }, out);
+        }
+        WorkloadCommand::Multiset => {
+            out.push(b'*');
+            write_decimal(2 * request.keys.len() as u64 + 1, out);
+            out.extend_from_slice(b"\r\n$4\r\nMSET\r\n");
+            request.keys.iter().for_each(|&wanted| item(workload, wanted, &mut room, out));
+        }
+        WorkloadCommand::Transaction => {
+            out.extend_from_slice(b"*1\r\n$5\r\nMULTI\r\n");
+            for &wanted in request.keys {
+                out.extend_from_slice(b"*3\r\n$3\r\nSET\r\n");
+                item(workload, wanted, &mut room, out);
+            }
+            out.extend_from_slice(b"*1\r\n$4\r\nEXEC\r\n");
+        }
     }
+}
+
+/// A key and its value.
+#[inline]
+fn item(workload: &Workload, wanted: Wanted, room: &mut [u8; KEY_BYTES_MAX], out: &mut Vec<u8>) {
+    string(workload.keys.spell(wanted.key, room), out);
+    length(workload.values.value_bytes(wanted.key), out);
+    workload.values.write(wanted.key, workload.stamp(wanted.version), out);
+    out.extend_from_slice(b"\r\n");
+}
+
+#[inline]
+fn number(number: u32, out: &mut Vec<u8>) {
+    length(number.max(1).ilog10() as usize + 1, out);
+    write_decimal(number.into(), out);
+    out.extend_from_slice(b"\r\n");
 }
 
 #[inline]
@@ -69,16 +108,20 @@ fn length(bytes: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Reads an answer. See [`AnswerDecoder::next`].
+/// Reads an answer, in the version that spells `null` so. See [`AnswerDecoder::next`].
 #[inline]
 pub(crate) fn decode(
     decoder: &mut AnswerDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
+    null: &[u8],
 ) -> Result<Decoded, Trouble> {
     match asked.command {
-        WorkloadCommand::Get | WorkloadCommand::Multiget => values(decoder, workload, asked, input),
+        WorkloadCommand::Get | WorkloadCommand::Multiget => {
+            values(decoder, workload, asked, input, null)
+        }
+        WorkloadCommand::Transaction => transaction(decoder, asked.keys.len(), input),
         _ => line(decoder, workload, asked, input),
     }
 }
@@ -90,6 +133,7 @@ fn values(
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
+    null: &[u8],
 ) -> Result<Decoded, Trouble> {
     const WANTED: &str = "a string or null for each key";
     let many = asked.command == WorkloadCommand::Multiget;
@@ -116,7 +160,7 @@ fn values(
                         decoder.more = true;
                         at += end + 2;
                     }
-                    (b"$-1", false) => {
+                    (line, false) if line == null => {
                         decoder.position += 1;
                         at += end + 2;
                     }
@@ -160,6 +204,41 @@ fn refused(decoder: &mut AnswerDecoder, words: &[u8], consumed: usize) -> Decode
     decoder.done(consumed, AnswerOutcome::Refused(words))
 }
 
+/// The lines that answer MULTI, each of `count` sets and EXEC, and then one for each set. Errors may
+/// take their places; one in the place of EXEC's is the last line.
+fn transaction(
+    decoder: &mut AnswerDecoder,
+    count: usize,
+    input: &[u8],
+) -> Result<Decoded, Trouble> {
+    const WANTED: &str = "+OK, +QUEUED for each set, and an array of +OK";
+    let (exec, mut at) = (count + 1, 0);
+    while let Some(end) = line_bytes(&input[at..], WANTED)? {
+        let (line, place) = (&input[at..at + end], decoder.position);
+        let is_right = match line {
+            [b'-', words @ ..] => {
+                decoder.refusal.get_or_insert_with(|| String::from_utf8_lossy(words).into_owned());
+                true
+            }
+            [b'*', digits @ ..] => place == exec && read_decimal(digits) == Some(count as u64),
+            b"+QUEUED" => (1..exec).contains(&place),
+            b"+OK" => place == 0 || place > exec,
+            _ => false,
+        };
+        if !is_right {
+            return Err(unspoken(WANTED, line));
+        }
+        (at, decoder.position) = (at + end + 2, place + 1);
+        if place == exec + count || (place == exec && line[0] == b'-') {
+            let refusal = decoder.refusal.take();
+            return Ok(
+                decoder.done(at, refusal.map_or(AnswerOutcome::Hit(1), AnswerOutcome::Refused))
+            );
+        }
+    }
+    Ok(Decoded::More { consumed: at })
+}
+
 /// One line that says it all.
 fn line(
     decoder: &mut AnswerDecoder,
@@ -167,15 +246,16 @@ fn line(
     asked: &Asked<'_>,
     input: &[u8],
 ) -> Result<Decoded, Trouble> {
-    let expected = if asked.command == WorkloadCommand::Set { "+OK" } else { "a number" };
+    use WorkloadCommand::{Create, Delete, Exists, Expire, Incr, Multiset, Set};
+    let expected = if matches!(asked.command, Set | Multiset) { "+OK" } else { "a number" };
     let Some(end) = line_bytes(input, expected)? else {
         return Ok(Decoded::More { consumed: 0 });
     };
     let outcome = match (asked.command, &input[..end]) {
-        (WorkloadCommand::Set, b"+OK") => AnswerOutcome::Hit(1),
-        (WorkloadCommand::Delete | WorkloadCommand::Create, b":1") => AnswerOutcome::Hit(1),
-        (WorkloadCommand::Delete | WorkloadCommand::Create, b":0") => AnswerOutcome::Miss,
-        (WorkloadCommand::Incr, [b':', digits @ ..]) => match read_decimal(digits) {
+        (Set | Multiset, b"+OK") => AnswerOutcome::Hit(1),
+        (Delete | Create | Exists | Expire, b":1") => AnswerOutcome::Hit(1),
+        (Delete | Create | Exists | Expire, b":0") => AnswerOutcome::Miss,
+        (Incr, [b':', digits @ ..]) => match read_decimal(digits) {
             Some(value) if workload.counted(&asked.keys[0], value) => AnswerOutcome::Hit(1),
             Some(value) => return Err(shrunk(workload, &asked.keys[0], value)),
             None => return Err(unspoken(expected, input)),

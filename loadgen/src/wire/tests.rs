@@ -27,7 +27,9 @@ fn values_answer(protocol: Protocol, workload: &Workload, asked: &[u64], found: 
     for &key in found {
         let (name, value) = (workload.keys.name(key), value(workload, key));
         let head = match (protocol, multi) {
-            (Protocol::Binary | Protocol::Redis, _) => unreachable!("answered elsewhere"),
+            (Protocol::Binary | Protocol::Redis | Protocol::Redis3, _) => {
+                unreachable!("answered elsewhere")
+            }
             (Protocol::Text, _) => format!("VALUE {name} 0 {}\r\n", value.len()),
             (Protocol::Meta, true) => format!("VA {} k{name}\r\n", value.len()),
             (Protocol::Meta, false) => format!("VA {}\r\n", value.len()),
@@ -37,7 +39,9 @@ fn values_answer(protocol: Protocol, workload: &Workload, asked: &[u64], found: 
         answer.extend_from_slice(b"\r\n");
     }
     answer.extend_from_slice(match (protocol, multi, found) {
-        (Protocol::Binary | Protocol::Redis, ..) => unreachable!("answered elsewhere"),
+        (Protocol::Binary | Protocol::Redis | Protocol::Redis3, ..) => {
+            unreachable!("answered elsewhere")
+        }
         (Protocol::Text, ..) => b"END\r\n",
         (Protocol::Meta, true, _) => b"MN\r\n",
         (Protocol::Meta, false, []) => b"EN\r\n",
@@ -245,7 +249,7 @@ fn one_line_answers_are_read() {
 fn error_lines_are_answers() {
     let workload = workload(1000);
     for protocol in TEXTUAL {
-        for command in WorkloadCommand::ALL {
+        for command in WorkloadCommand::ALL.into_iter().filter(|it| !it.is_redis_only()) {
             for line in ["ERROR", "SERVER_ERROR out of memory storing object", "CLIENT_ERROR x"] {
                 let answer = format!("{line}\r\n");
                 let keys = wanted(&[1, 2]);
@@ -264,7 +268,7 @@ fn error_lines_are_answers() {
 fn what_is_not_the_protocol_is_said_to_be() {
     let workload = workload(1000);
     for protocol in PROTOCOLS {
-        for command in WorkloadCommand::ALL {
+        for command in WorkloadCommand::ALL.into_iter().filter(|it| !it.is_redis_only()) {
             for answer in ["SSH-2.0-OpenSSH\r\n", "+OK\r\n", "HTTP/1.1 400 Bad Request\r\n", "x\n"]
             {
                 let keys = wanted(&[1, 2]);
@@ -423,5 +427,33 @@ fn answers_of_redis_are_read_in_all_pieces() {
         (WorkloadCommand::Incr, ":5\r\n", AnswerOutcome::Hit(1)),
     ] {
         assert_eq!(read(command, &[7], answer.as_bytes()), Ok(outcome), "{answer}");
+    }
+}
+
+#[test]
+fn each_version_of_redis_has_its_own_null() {
+    let (workload, keys) = (workload(10), wanted(&[7]));
+    let get = |protocol, answer| {
+        read_all_ways(protocol, &workload, WorkloadCommand::Get, &keys, answer).ok()
+    };
+    assert_eq!(get(Protocol::Redis3, b"_\r\n"), Some(AnswerOutcome::Miss));
+    assert_eq!([get(Protocol::Redis3, b"$-1\r\n"), get(Protocol::Redis, b"_\r\n")], [None, None]);
+}
+
+#[test]
+fn a_transaction_is_read_to_its_end_whichever_part_is_refused() {
+    let (workload, keys) = (workload(10), wanted(&[1, 2]));
+    let refused = Some(AnswerOutcome::Refused("A".into()));
+    for (lines, outcome) in [
+        ("+OK +QUEUED +QUEUED *2 +OK +OK ", Some(AnswerOutcome::Hit(1))),
+        ("+OK -A +QUEUED -EXECABORT ", refused.clone()),
+        ("+OK +QUEUED +QUEUED -A ", refused.clone()),
+        ("+OK +QUEUED +QUEUED *2 -A +OK ", refused),
+        ("+OK +OK ", None),
+        ("+OK +QUEUED +QUEUED *1 +OK ", None),
+    ] {
+        let (command, answer) = (WorkloadCommand::Transaction, lines.replace(' ', "\r\n"));
+        let read = read_all_ways(Protocol::Redis, &workload, command, &keys, answer.as_bytes());
+        assert_eq!(read.ok(), outcome, "{lines}");
     }
 }

@@ -47,6 +47,7 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
             workload.keys.write_counter(key, out);
             out.extend_from_slice(b" 0 0 1\r\n0");
         }
+        other => unreachable!("{other:?} is refused before the load"),
     }
     out.extend_from_slice(b"\r\n");
 }

@@ -16,28 +16,44 @@ pub(crate) enum WorkloadCommand {
     Incr,
     /// Read many keys with one request.
     Multiget,
+    /// Ask whether a key is there. This and the next three are Redis' only.
+    Exists,
+    /// Give a key a new exptime.
+    Expire,
+    /// Write many keys with one request.
+    Multiset,
+    /// Write many keys, each with its own set, between MULTI and EXEC.
+    Transaction,
     /// Make a counter that an increment has missed. Not part of a mix.
     Create,
 }
 
 impl WorkloadCommand {
     /// All of them, in the order of reports.
-    pub(crate) const ALL: [WorkloadCommand; 6] = [
+    pub(crate) const ALL: [WorkloadCommand; 10] = [
         WorkloadCommand::Get,
         WorkloadCommand::Set,
         WorkloadCommand::Delete,
         WorkloadCommand::Incr,
         WorkloadCommand::Multiget,
+        WorkloadCommand::Exists,
+        WorkloadCommand::Expire,
+        WorkloadCommand::Multiset,
+        WorkloadCommand::Transaction,
         WorkloadCommand::Create,
     ];
 
     /// Those a mix may name.
-    pub(crate) const MIXED: [WorkloadCommand; 5] = [
+    pub(crate) const MIXED: [WorkloadCommand; 9] = [
         WorkloadCommand::Get,
         WorkloadCommand::Set,
         WorkloadCommand::Delete,
         WorkloadCommand::Incr,
         WorkloadCommand::Multiget,
+        WorkloadCommand::Exists,
+        WorkloadCommand::Expire,
+        WorkloadCommand::Multiset,
+        WorkloadCommand::Transaction,
     ];
 
     /// The name used in flags and reports.
@@ -48,8 +64,29 @@ impl WorkloadCommand {
             WorkloadCommand::Delete => "delete",
             WorkloadCommand::Incr => "incr",
             WorkloadCommand::Multiget => "multiget",
+            WorkloadCommand::Exists => "exists",
+            WorkloadCommand::Expire => "expire",
+            WorkloadCommand::Multiset => "multiset",
+            WorkloadCommand::Transaction => "transaction",
             WorkloadCommand::Create => "create",
         }
+    }
+
+    /// Whether only Redis' protocol has it.
+    pub(crate) const fn is_redis_only(self) -> bool {
+        matches!(self, Self::Exists | Self::Expire | Self::Multiset | Self::Transaction)
+    }
+
+    /// Whether it has as many keys as a multiget.
+    #[inline]
+    pub(crate) const fn has_many_keys(self) -> bool {
+        matches!(self, Self::Multiget | Self::Multiset | Self::Transaction)
+    }
+
+    /// Whether it changes the values of its keys.
+    #[inline]
+    pub(crate) const fn writes(self) -> bool {
+        matches!(self, Self::Set | Self::Delete | Self::Multiset | Self::Transaction)
     }
 }
 
@@ -78,9 +115,16 @@ impl Mix {
         self.weights[command as usize]
     }
 
+    /// The first of its commands that is of a `kind`.
+    pub(crate) fn find(&self, kind: impl Fn(WorkloadCommand) -> bool) -> Option<WorkloadCommand> {
+        WorkloadCommand::MIXED
+            .into_iter()
+            .find(|&command| self.weight(command) > 0 && kind(command))
+    }
+
     /// Whether any command writes values, so that a read can be too old.
     pub(crate) fn writes(&self) -> bool {
-        self.weight(WorkloadCommand::Set) + self.weight(WorkloadCommand::Delete) > 0
+        self.find(WorkloadCommand::writes).is_some()
     }
 }
 

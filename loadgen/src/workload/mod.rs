@@ -27,7 +27,7 @@ pub(crate) struct Workload {
     pub mix: Mix,
     /// Which key comes next.
     pub popularity: Popularity,
-    /// Keys per multiget.
+    /// Keys per multiget, multiset and transaction.
     pub multiget_keys: usize,
     /// The exptime of sets in seconds, drawn for each; 0 means never.
     pub ttl_seconds: Sizes,
@@ -61,9 +61,12 @@ impl Workload {
         let Some(versions) = &self.versions else { return Wanted { key, version: 0 } };
         let version = match command {
             WorkloadCommand::Get | WorkloadCommand::Multiget => u64::from(versions.floor(key)),
-            WorkloadCommand::Set | WorkloadCommand::Delete => u64::from(versions.begin_write(key)),
+            WorkloadCommand::Set
+            | WorkloadCommand::Delete
+            | WorkloadCommand::Multiset
+            | WorkloadCommand::Transaction => u64::from(versions.begin_write(key)),
             WorkloadCommand::Incr => versions.counter_floor(key),
-            WorkloadCommand::Create => 0,
+            WorkloadCommand::Create | WorkloadCommand::Exists | WorkloadCommand::Expire => 0,
         };
         Wanted { key, version }
     }

@@ -1,0 +1,147 @@
+//! The tool against Debian's Redis, alone and as a cluster that redirects.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::servers::free_address;
+use crate::{SHORT, fault, measured, ringload, temporary, words};
+
+/// redis-server on a free port; ends with its value.
+struct Redis {
+    child: Child,
+    port: String,
+    folder: PathBuf,
+}
+
+impl Redis {
+    /// `None`, said aloud, where it is not installed.
+    fn start(flags: &[&str]) -> Option<Self> {
+        let port = free_port();
+        let folder = temporary(&format!("redis-{port}"));
+        let child = std::fs::create_dir_all(&folder).and_then(|()| {
+            Command::new("redis-server")
+                .args(["--port", &port, "--bind", "127.0.0.1", "--save", ""])
+                .args(flags)
+                .current_dir(&folder)
+                .stdout(Stdio::null())
+                .spawn()
+        });
+        let Ok(child) = child else {
+            eprintln!("SKIPPED: redis-server is not installed");
+            return None;
+        };
+        let redis = Self { child, port, folder };
+        redis.wait_for("PING", "PONG");
+        Some(redis)
+    }
+
+    fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    fn ask(&self, command: &str) -> String {
+        let output =
+            Command::new("redis-cli").args(["-p", &self.port]).args(command.split(' ')).output();
+        words(&output.expect("it comes with the server"))
+    }
+
+    fn wait_for(&self, command: &str, answer: &str) {
+        let deadline = Instant::now() + Duration::from_secs(40);
+        while !self.ask(command).contains(answer) {
+            assert!(Instant::now() < deadline, "{command}: {}", self.ask(command));
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        let _ = std::fs::remove_dir_all(&self.folder);
+    }
+}
+
+fn free_port() -> String {
+    free_address().rsplit_once(':').expect("a port").1.to_owned()
+}
+
+/// Two masters with half of the slots each.
+fn cluster() -> Option<[Redis; 2]> {
+    let start = |slots: &str| {
+        let bus = free_port();
+        let node = Redis::start(&["--cluster-enabled", "yes", "--cluster-port", &bus])?;
+        node.ask(&format!("CLUSTER ADDSLOTSRANGE {slots}"));
+        Some((node, bus))
+    };
+    let ((first, _), (second, bus)) = (start("0 8191")?, start("8192 16383")?);
+    first.ask(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", second.port));
+    let nodes = [first, second];
+    nodes.iter().for_each(|node| node.wait_for("CLUSTER INFO", "cluster_state:ok"));
+    Some(nodes)
+}
+
+/// The address of somebody who says once, and wrongly, that `node` has all slots.
+fn outdated_map(node: &Redis) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let map = format!("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n+127.0.0.1\r\n:{}\r\n", node.port);
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().expect("the tool asks");
+        let _ = stream.read(&mut [0; 64]);
+        stream.write_all(map.as_bytes()).expect("it waits for that");
+    });
+    address
+}
+
+#[test]
+fn redis_passes_with_every_command_in_both_versions() {
+    let Some(redis) = Redis::start(&["--user", "load", "on", ">secret", "~*", "+@all"]) else {
+        return;
+    };
+    let (address, login) = (redis.address(), ["--user", "load", "--password", "secret"]);
+    let mix = "get=4,set,delete,incr,multiget,exists,expire,multiset,transaction";
+    for (protocol, login) in [("redis", &login[..]), ("redis3", &[]), ("redis3", &login)] {
+        let flags = ["run", "--address", &address, "--protocol", protocol, "--mix", mix];
+        let more = ["--keys-each", "5", "--closed", "--pipeline", "16", "--ttl", "0:1,900:1"];
+        let run = &measured("redis", &[&flags[..], &more, login, &SHORT].concat())["runs"][0];
+        assert_eq!(run["faults"].as_array().map(Vec::len), Some(0), "{run}");
+        let classes = run["classes"].as_array().expect("a list");
+        for class in ["get hit", "get miss", "exists hit", "expire hit", "multiset", "transaction"]
+        {
+            assert!(classes.iter().any(|entry| entry["name"] == class), "{class}: {classes:?}");
+        }
+    }
+    for (flags, said) in [
+        (&["--mix", "exists"][..], "exists needs --protocol redis"),
+        (&["--redis-cluster"], "--redis-cluster needs --protocol redis"),
+        (&["--redis-cluster", "--protocol", "redis"], "names no nodes"),
+    ] {
+        let output = ringload(&[&["run", "--address", &address], flags, &SHORT].concat());
+        assert!(output.status.code() == Some(1) && words(&output).contains(said), "{output:?}");
+    }
+}
+
+#[test]
+fn slots_are_learnt_and_redirections_followed() {
+    let Some(nodes) = cluster() else { return };
+    let run = |command, address: &str, more: &[&str]| {
+        let flags = [command, "--address", address, "--protocol", "redis3", "--populate=no"];
+        let flags = [&flags[..], &["--keys", "500", "--warmup", "0", "--seconds", "1"], more];
+        measured("slots", &flags.concat())["runs"][0].clone()
+    };
+    let written = run("populate", &outdated_map(&nodes[0]), &["--redis-cluster"]);
+    assert!(fault(&written, "redirected") > 0, "{written}");
+    let read = run("verify", &nodes[1].address(), &["--redis-cluster", "--complete"]);
+    assert_eq!(read["faults"].as_array().map(Vec::len), Some(0), "{read}");
+    for pace in [&["--closed"][..], &["--rate", "1000"]] {
+        let run = run("run", &outdated_map(&nodes[1]), &[pace, &["--redis-cluster"]].concat());
+        assert!(fault(&run, "redirected") > 0 && fault(&run, "error answer") == 0, "{run}");
+        assert_eq!(run["hit_ratio"], 1.0, "{run}");
+    }
+    let unaware = run("run", &nodes[0].address(), &["--closed"]);
+    assert!(fault(&unaware, "error answer") > 0, "{unaware}");
+}
