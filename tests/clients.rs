@@ -80,6 +80,42 @@ fn javascript_clients_and_redis_cli_choose_nodes_by_slots() {
 }
 
 #[test]
+fn go_redis_does_its_everyday_work_and_outlives_a_kill() {
+    run("everyday_go.py");
+}
+
+#[test]
+fn redis_rs_does_its_everyday_work_and_outlives_a_kill() {
+    run("everyday_rust.py");
+}
+
+#[test]
+fn hiredis_does_its_everyday_work_and_outlives_a_kill() {
+    run("everyday_c.py");
+}
+
+#[test]
+fn ioredis_and_node_redis_do_their_everyday_work_and_outlive_a_kill() {
+    run("everyday_js.py");
+}
+
+#[test]
+fn redis_py_outlives_a_kill() {
+    run("everyday_python.py");
+}
+
+#[test]
+fn the_command_line_tools_of_redis_and_valkey_work() {
+    run("redis_tools.py");
+}
+
+/// No registry has it, so it is never required.
+#[test]
+fn memtier_loads_without_errors_if_it_is_installed() {
+    run("memtier.py");
+}
+
+#[test]
 fn web_frameworks_keep_their_caches_here() {
     run("frameworks.py");
 }

@@ -36,6 +36,12 @@ class Server:
         self.address = f"127.0.0.1:{self.port}"
         arguments = [binary, "-l", "127.0.0.1", "-p", str(self.port), "-U", "0", "-u", "root"]
         arguments += ["-m", str(memory_mib), "-t", str(cores), "-I", item_max, *flags]
+        self.arguments = arguments
+        self.start()
+
+    def start(self):
+        """Also after it has ended, on the same ports."""
+        arguments = self.arguments
         self.process = subprocess.Popen(arguments)
         deadline = time.monotonic() + 20
         while True:

@@ -15,6 +15,11 @@ def ask(port, command):
             return answer.read().decode()
 
 
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
 def until(holds, seconds, what):
     deadline = time.monotonic() + seconds
     while not holds():

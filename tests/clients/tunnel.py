@@ -3,13 +3,12 @@
 import contextlib
 import os
 import re
-import socket
 import subprocess
 import tempfile
 from pathlib import Path
 
 from harness import binary_from_arguments, every_core, free_port, require, require_program, server
-from nodes import until
+from nodes import listens, until
 
 (pylibmc,) = require("pylibmc")
 require_program("openssl", "stunnel")
@@ -23,11 +22,6 @@ def certify(name, *more):
     request = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}"
     files = ["-out", f"{name}.pem", "-keyout", f"{name}.key"]
     subprocess.run([*request.split(), *files, *more], check=True, capture_output=True)
-
-
-def listens(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextlib.contextmanager
