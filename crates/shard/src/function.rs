@@ -67,13 +67,7 @@ impl Shard {
             }
         }
         let mut scratch = std::mem::take(&mut self.scratch);
-        let item = found.map(|(_, head)| Item {
-            value_type: self.type_of(&head),
-            value: self.value_of(&head),
-            flags: head.flags(self.slab.memory()),
-            deadline: self.deadline_of(&head),
-            frequency: self.policy.frequency(head.accessed, now),
-        });
+        let item = found.map(|(_, head)| self.shown_to_function(&head, now));
         let value_bytes_max = (self.item_bytes_max as usize).saturating_sub(request.key.len() + 64);
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
@@ -105,6 +99,17 @@ impl Shard {
             return Response::OverAllowance { value_bytes: answer.len() as u32, request: &[] };
         }
         Response::Data(Data(answer))
+    }
+
+    #[inline]
+    fn shown_to_function(&self, head: &Head, now: Instant) -> Item<'_> {
+        Item {
+            value_type: self.type_of(head),
+            value: self.value_of(head),
+            flags: head.flags(self.slab.memory()),
+            deadline: self.deadline_of(head),
+            frequency: self.policy.frequency(head.accessed, now),
+        }
     }
 
     /// Makes a change. False without memory for it; then the item is as it was, or evicted.
