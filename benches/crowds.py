@@ -26,6 +26,8 @@ from cluster import Process, end_all, free_port
 # Seconds without an answer after which a server counts as stuck.
 PATIENCE = 30
 MIB = 1 << 20
+# For --connection-memory, within which invalidations wait.
+CONNECTION_MIB = 64
 
 
 class Push(list):
@@ -156,7 +158,10 @@ class Keeper(Client):
         super().__init__(server)
         self.kept, self.asked, self.told = {}, deque(), 0
         self.ask("HELLO", 3)
-        assert self.ask("CLIENT", "TRACKING", "ON") == b"OK"
+
+    def track(self):
+        self.kept.clear()
+        is_ok(self.ask("CLIENT", "TRACKING", "ON"))
 
     def read(self, keys):
         self.send(*(("GET", key) for key in keys))
@@ -184,7 +189,8 @@ def write(writer, truth, changes):
 
 
 def tracking(options):
-    server = start(options, "-c", options.clients + 10, "--tracking-memory", f"{options.mib}MiB")
+    limits = ["--tracking-memory", f"{options.mib}MiB", "--connection-memory", f"{CONNECTION_MIB}MiB"]
+    server = start(options, "-c", options.clients + 10, *limits)
     writer, truth, noise = Client(server), {}, random.Random(options.seed)
     keys = [b"key:%012d" % number for number in range(options.keys)]
     write(writer, truth, [(key, b"first") for key in keys])
@@ -198,10 +204,9 @@ def tracking(options):
             for descriptor, _ in ready:
                 by_socket[descriptor].listen()
 
-    before, each = resident(server), max(1, options.keys // options.clients)
-    # Resets the peak.
-    Path(f"/proc/{server.child.pid}/clear_refs").write_text("5")
-    for number in range(options.rounds):
+    def read_and_write():
+        """Each client reads its share of the keys, while some change; ends when all is said."""
+        each = max(1, options.keys // options.clients)
         for at in range(0, len(keepers), 100):
             read = []
             for keeper in keepers[at : at + 100]:
@@ -216,19 +221,28 @@ def tracking(options):
             while keeper.asked:
                 keeper.listen()
         listen(1)
+
+    # The same load without tracking shows what the connections take in any case.
+    idle = resident(server)
+    read_and_write()
+    before = resident(server, "VmHWM")
+    print(f"without tracking: peak {(before - idle) / MIB:+.1f} MiB", flush=True)
+    for keeper in keepers:
+        keeper.track()
+    for number in range(options.rounds):
+        read_and_write()
         kept, told = sum(len(keeper.kept) for keeper in keepers), sum(keeper.told for keeper in keepers)
         stale = [key for keeper in keepers for key, value in keeper.kept.items() if value != truth[key]]
         grown = (resident(server, "VmHWM") - before) / MIB
         print(
             f"round {number + 1}: {kept:,} values kept, {len(stale)} stale, {told:,} invalidated;"
-            f" {writer.info('tracking_total_keys'):,} keys tracked, peak {grown:+.1f} MiB of {options.mib} allowed",
+            f" {writer.info('tracking_total_keys'):,} keys tracked, peak {grown:+.1f} MiB, table {options.mib}",
             flush=True,
         )
         assert kept and told and not stale, stale[:10]
         distinct = len({key for keeper in keepers for key in keeper.kept})
         assert distinct <= writer.info("tracking_total_keys"), f"not all of {distinct} keys that are kept are tracked"
-        # Buffers of connections have their own limit; this load needs few.
-        assert grown < options.mib + 16, "more memory than was configured"
+    assert grown < options.mib + CONNECTION_MIB, "more memory than the table and the connections may have"
 
 
 class Bank:
