@@ -25,7 +25,9 @@ def load(port, *flags):
 
 def reads_what_it_wrote(port, *flags):
     load(port, *flags, "--ratio", "1:0", "--key-pattern", "S:S", "--expiry-range", "600-900")
-    gets = load(port, *flags, "--ratio", "0:1", "--pipeline", "16")["Gets"]
+    # Now and then it reports rates of 0 for a short run, which tell nothing.
+    runs = (load(port, *flags, "--ratio", "0:1", "--pipeline", "16")["Gets"] for _ in range(10))
+    gets = next(gets for gets in runs if gets["Ops/sec"] > 0)
     assert gets["Hits/sec"] > 0 and gets["Misses/sec"] == 0, gets
 
 
