@@ -119,7 +119,8 @@ impl CoreState {
         let Decoder::Resp(decoder) = &connection.session.decoder else { return None };
         let (wanted, config) = (decoder.moving_endpoint()?, &self.node.config);
         if config.shows_redis_cluster(connection.listener) {
-            return self.announcements.migrated.as_ref().map(|(_, push)| push.clone());
+            let migrated = self.announcements.migrated.as_ref();
+            return migrated.filter(|_| decoder.bears_migrations()).map(|(_, push)| push.clone());
         }
         let successors = self.announcements.successors.as_ref()?;
         let successor = successors.get(index as usize % successors.len().max(1));

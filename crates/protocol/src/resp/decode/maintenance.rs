@@ -40,6 +40,17 @@ impl RespDecoder {
         self.about.as_ref()?.moving_endpoint.filter(|_| self.is_version3())
     }
 
+    /// Whether the client can bear `SMIGRATED`. go-redis before 9.18 asks for pushes by default, but in a
+    /// pipeline to a cluster takes them for answers.
+    pub fn bears_migrations(&self) -> bool {
+        let Some(about) = self.about.as_ref().filter(|it| it.library.starts_with(b"go-redis"))
+        else {
+            return true;
+        };
+        let version = String::from_utf8_lossy(&about.library_version);
+        version.split('.').map_while(|number| number.parse::<u32>().ok()).ge([9, 18])
+    }
+
     /// The keys that it has written last, as far as the caller notes them.
     #[inline]
     pub fn written_keys(&mut self) -> &mut WrittenKeys {
