@@ -1,0 +1,94 @@
+//! The files of a snapshot, as bytes: one of records for each core, and a manifest that vouches for them.
+//!
+//! Records say what clients can see of an item and nothing of where it lay, so a node with other cores, memory or
+//! policy can load them. Every byte is covered by a checksum, and whatever is cut, changed, exchanged or of a newer
+//! format is refused with a [`SnapshotFault`]. Numbers are little-endian.
+//!
+//! Refused: an image of the shards' memory, which only the same binary with the same settings could read; Redis'
+//! RDB, which has no place for client flags, marks and CAS tokens, and one checksum at its very end.
+
+#![deny(missing_docs, unreachable_pub)]
+
+use std::{fmt, io};
+
+use ringlane_types::wire::{CodecError, Reader};
+
+mod batches;
+mod manifest;
+mod record;
+mod selection;
+#[cfg(test)]
+mod tests;
+
+pub use batches::{BatchReader, BatchWriter, SnapshotCompression};
+pub use manifest::{CoreFile, CoreSummary, SnapshotManifest};
+pub use record::{SavedItem, SavedRecord, SavedRecords, put_element, saved_elements};
+pub use selection::{LoadSelection, LoadVerdict};
+
+/// The version of the format that is written, and the only one that is read.
+pub const FORMAT_VERSION: u32 = 1;
+
+/// Why a file cannot be used. It reads as the rest of a sentence that begins with the file's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SnapshotFault {
+    /// It is some other kind of file.
+    Foreign,
+    /// It is of this version of the format.
+    OtherVersion(u32),
+    /// It is a part of another snapshot, or another part of this one.
+    Misplaced,
+    /// Its end is missing.
+    Truncated,
+    /// A checksum is wrong, at or behind this byte.
+    Damaged(u64),
+    /// Its checksums are right, but what they cover makes no sense.
+    Malformed,
+    /// It cannot be read, for this reason.
+    Unreadable(String),
+}
+
+impl fmt::Display for SnapshotFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Foreign => write!(f, "is no file of a Ringlane snapshot"),
+            Self::OtherVersion(version) => {
+                write!(f, "has format {version}, and this release reads format {FORMAT_VERSION}")
+            }
+            Self::Misplaced => write!(f, "is not the file that the manifest describes"),
+            Self::Truncated => write!(f, "is cut short"),
+            Self::Damaged(at) => {
+                write!(f, "is damaged: the checksum of what begins at byte {at} is wrong")
+            }
+            Self::Malformed => write!(f, "holds something that no node writes"),
+            Self::Unreadable(why) => write!(f, "cannot be read ({why})"),
+        }
+    }
+}
+
+impl std::error::Error for SnapshotFault {}
+
+impl From<io::Error> for SnapshotFault {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => Self::Truncated,
+            _ => Self::Unreadable(error.to_string()),
+        }
+    }
+}
+
+impl From<CodecError> for SnapshotFault {
+    fn from(_: CodecError) -> Self {
+        Self::Malformed
+    }
+}
+
+/// Checks what every file begins with, in this and all later formats: what it is, and its version.
+fn check_opening(reader: &mut Reader<'_>, magic: &[u8; 8]) -> Result<(), SnapshotFault> {
+    if reader.array().map_err(|_| SnapshotFault::Truncated)? != *magic {
+        return Err(SnapshotFault::Foreign);
+    }
+    match reader.u32().map_err(|_| SnapshotFault::Truncated)? {
+        FORMAT_VERSION => Ok(()),
+        other => Err(SnapshotFault::OtherVersion(other)),
+    }
+}

@@ -1,0 +1,85 @@
+//! Which records of a snapshot a node takes: none that a flush has made void, and of more than fits those that
+//! were used last.
+//!
+//! The manifest says how many bytes were idle for how long, so the line is drawn before the first record is read.
+//! Refused: leaving the choice to eviction, which would keep what happens to come last, or with `--eviction none` first.
+
+use ringlane_types::key::Database;
+use ringlane_types::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::manifest::{IDLE_CLASSES, idle_class};
+use crate::{SavedRecord, SnapshotManifest};
+
+/// The share of a smaller memory that is filled: its pages are divided differently.
+const FILLED: f64 = 0.9;
+
+/// What becomes of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadVerdict {
+    /// It is loaded, into this database.
+    Take(Database),
+    /// It was flushed.
+    Void,
+    /// There is no room for it in this database, or the node has none of that number.
+    NoRoom(Database),
+}
+
+/// The choice among the records of one snapshot.
+#[derive(Debug)]
+pub struct LoadSelection<'m> {
+    manifest: &'m SnapshotManifest,
+    databases: u8,
+    now: Instant,
+    /// The first class of idle times that does not fit as a whole, and the share of its keys that do, in 2^64ths.
+    line: (usize, u64),
+}
+
+impl<'m> LoadSelection<'m> {
+    /// The choice of a node with this much memory and this many databases.
+    pub fn new(
+        manifest: &'m SnapshotManifest,
+        memory_bytes: u64,
+        databases: u8,
+        now: Instant,
+    ) -> Self {
+        let needed = manifest.total(|file| file.summary.memory_bytes);
+        let mut line = (IDLE_CLASSES, 0);
+        if needed > memory_bytes {
+            let bytes = |class: usize| manifest.total(|file| file.summary.idle_bytes[class]) as f64;
+            let all: f64 = (0..IDLE_CLASSES).map(bytes).sum();
+            let mut left = all * FILLED * memory_bytes as f64 / needed as f64;
+            for class in 0..IDLE_CLASSES {
+                if bytes(class) > left {
+                    line = (class, (left / bytes(class) * u64::MAX as f64) as u64);
+                    break;
+                }
+                left -= bytes(class);
+            }
+        }
+        Self { manifest, databases, now, line }
+    }
+
+    /// Judges the record that follows `number` others in the file of `core`.
+    #[inline]
+    pub fn judge(&self, core: usize, number: u64, record: &SavedRecord<'_>) -> LoadVerdict {
+        // One core speaks for all, so that no SWAPDB is found half done. The first one has the delayed flushes.
+        let (first, stored) = (&self.manifest.files[0].summary, record.key.database.index());
+        let database = first.shown[stored];
+        if number < self.manifest.files[core].summary.flushed[stored]
+            || first.flush_due[database.index()].is_past(self.now)
+        {
+            return LoadVerdict::Void;
+        }
+        // Later parts share the fate of the first one, for they find nothing to be added to.
+        let fits = record.item.filter(|item| item.is_first).is_none_or(|item| {
+            let class = idle_class(item.idle_seconds);
+            class < self.line.0 || class == self.line.0 && xxh3_64(record.key.bytes) < self.line.1
+        });
+        if fits && database.number() < self.databases {
+            LoadVerdict::Take(database)
+        } else {
+            LoadVerdict::NoRoom(database)
+        }
+    }
+}
