@@ -28,6 +28,7 @@ mod sampling;
 mod scores;
 mod sequence;
 mod sets;
+mod showing;
 mod slices;
 mod sorted_sets;
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub(crate) const BLOCK_BYTES: usize = 2032;
 /// Longest packed form.
 const PACKED_BYTES_MAX: usize = 2000;
 /// The number of elements, before them.
-const COUNT_BYTES: usize = 2;
+pub(crate) const COUNT_BYTES: usize = 2;
 
 /// A position between elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

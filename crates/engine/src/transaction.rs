@@ -49,6 +49,7 @@ pub(crate) mod locks;
 mod lone;
 mod messages;
 mod performing;
+mod saving;
 mod script;
 mod transfer;
 

@@ -179,6 +179,7 @@ impl Shard {
     pub fn follow_changes(&mut self, follow: bool) {
         if follow != self.is_followed() {
             self.feed = follow.then(Box::default);
+            self.is_watched = follow || self.saving.is_some();
         }
         self.has_work = true;
     }
@@ -314,6 +315,7 @@ impl Shard {
     #[cold]
     #[inline(never)]
     pub(super) fn note_removal(&mut self, head: &Head, reason: RemovalReason) {
+        self.note_unsaved(head, reason);
         let (cause, event) = match reason {
             RemovalReason::Evicted => (Cause::Eviction, KeyEvent::Evicted),
             RemovalReason::Expired => (Cause::Expiry, KeyEvent::Expired),
@@ -329,6 +331,7 @@ impl Shard {
 
     /// Notes a flush.
     pub(super) fn note_flush(&mut self, databases: Databases, version: Option<u64>) {
+        self.saving.iter_mut().for_each(|saving| saving.note_flush(databases));
         if let Some(feed) = &mut self.feed {
             feed.noted.push(Noted::Flush { databases, version });
         }

@@ -138,6 +138,13 @@ impl Index {
         self.segments[(number >> self.segment_shift) as usize] + within as usize * BUCKET_BYTES
     }
 
+    /// The number of the bucket of hashes with these [`KeyHash::bucket_bits`], and how many of their lowest bits
+    /// all of its items have in common.
+    pub(super) fn bucket_with(&self, bits: u32) -> (u32, u32) {
+        let is_split = bits & self.low_mask < self.bucket_count & self.low_mask;
+        (bucket_among(self.bucket_count, bits), self.low_mask.count_ones() + u32::from(is_split))
+    }
+
     /// The start of the bucket of `hash`.
     #[inline(always)]
     pub(super) fn bucket(&self, hash: KeyHash) -> usize {

@@ -33,10 +33,12 @@ mod get;
 mod index;
 mod invariants;
 mod item;
+mod loading;
 mod pages;
 mod prefetch;
 mod record;
 mod removal;
+mod saving;
 mod sizes;
 mod slab;
 mod staged_allocation;
@@ -52,8 +54,10 @@ pub use changes::{Cause, ShardChange};
 pub use collection::LongCall;
 pub use config::{Eviction, ShardConfig};
 pub use evicted::EvictedItem;
+pub use loading::LoadOutcome;
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};
+pub use saving::{CollectionState, RemovalsLost};
 pub use sizes::{SizedItem, Usage, UsageByType};
 pub use staged_allocation::Staging;
 pub use staging::StageRefusal;
@@ -159,6 +163,10 @@ pub struct Shard {
     feed: Option<Box<changes::Feed>>,
     /// Items that were evicted, while somebody watches.
     evicted: Option<Box<evicted::Evicted>>,
+    /// The snapshot that is being taken.
+    saving: Option<Box<saving::Saving>>,
+    /// Whether it or the feed has to hear of removals.
+    is_watched: bool,
     /// What functions write.
     scratch: Scratch,
     /// TTL of items that functions create.
@@ -224,6 +232,8 @@ impl Shard {
             deferred_free: None,
             feed: None,
             evicted: None,
+            saving: None,
+            is_watched: false,
             scratch: Scratch::default(),
             default_ttl: None,
             drain: None,

@@ -46,7 +46,7 @@ impl Shard {
             self.wheel.unlink(self.slab.memory_mut(), head.item);
         }
         self.account_out(head);
-        if self.feed.is_some() {
+        if self.is_watched {
             self.note_removal(head, reason);
         }
         let unfetched = u64::from(!head.has(item::FETCHED));

@@ -1,0 +1,54 @@
+//! What a snapshot needs to know of transactions: which collections they are in the middle of changing, which
+//! databases have changed places, and which flushes are still to come.
+
+use crate::Engine;
+use ringlane_shard::CollectionState;
+use ringlane_snapshot::CoreSummary;
+use ringlane_types::key::Database;
+use ringlane_types::time::{Deadline, Instant};
+
+impl Engine {
+    /// Appends the records of the next slice of a snapshot that the shard has begun. False after the last one.
+    /// If the core `has_stopped`, a collection that a command has left half changed is left out.
+    pub fn save_slice(&mut self, out: &mut Vec<u8>, now: Instant, has_stopped: bool) -> bool {
+        let transactions = &self.transactions;
+        let mut here = transactions.performing.iter().chain(&transactions.locking);
+        let is_any_unfinished = here.any(|transaction| transaction.unfinished.is_some());
+        self.shard.save_slice(out, now, |hash| {
+            match is_any_unfinished && transactions.locks.hold(hash) {
+                false => CollectionState::Whole,
+                true if has_stopped => CollectionState::Torn,
+                true => CollectionState::Changing,
+            }
+        })
+    }
+
+    /// Ends the snapshot, if there is one, and tells what belongs into its manifest.
+    pub fn end_save(&mut self) -> Option<CoreSummary> {
+        let mut summary = self.shard.end_save()?;
+        for stored in Database::all() {
+            summary.shown[stored.index()] = self.databases().shown(stored);
+        }
+        for (database, at) in &self.transactions.noted_flushes {
+            summary.flush_due[database.index()] = Deadline::at(*at);
+        }
+        Some(summary)
+    }
+
+    /// Drops all that was loaded of a snapshot.
+    pub fn forget_loaded(&mut self) {
+        self.shard.forget_loaded();
+        self.transactions.noted_flushes.clear();
+    }
+
+    /// Notes the delayed flushes of a snapshot that were not due at `chosen`, when its records were chosen.
+    pub fn load_flushes(&mut self, first_core: &CoreSummary, chosen: Instant) {
+        for (database, due) in Database::all().zip(first_core.flush_due) {
+            if self.config.core == 0 && !due.is_never() && !due.is_past(chosen) {
+                self.transactions
+                    .noted_flushes
+                    .insert(database, Instant::from_millis(due.as_millis()));
+            }
+        }
+    }
+}

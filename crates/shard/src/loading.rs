@@ -1,0 +1,165 @@
+//! The records of a snapshot as a shard's items, before it serves anybody.
+//!
+//! Parts are added by the operations that clients use, so all limits hold as they do for them. If a part finds no
+//! room, the whole item goes: the parts that follow then find nothing to be added to.
+
+use super::Shard;
+use super::item::{self, BINARY_KEY, EXTENSIONS, Head};
+use super::store::{Content, Put};
+use ringlane_snapshot::{SavedItem, SavedRecord, saved_elements};
+use ringlane_types::ValueType;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::data::DataWriter;
+use ringlane_types::request::{Get, Operation, Request, Response, Store, StoreMode};
+use ringlane_types::time::Instant;
+
+/// Longest idle time that an item is given: half of what its access time can hold.
+const IDLE_SECONDS_MAX: u32 = 180 * 86_400;
+/// CAS tokens that a process has room for in each millisecond before it.
+const VERSIONS_PER_MILLISECOND: u64 = 1 << 20;
+
+/// What has become of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadOutcome {
+    /// It has had its effect, if it has any.
+    Done,
+    /// The deadline of its item has passed.
+    Expired,
+    /// Its item is too large, or there is no memory for it.
+    NoRoom,
+}
+
+impl Shard {
+    /// Loads a record. Those of one key come in the order of their file.
+    pub fn load_record(&mut self, record: &SavedRecord<'_>, now: Instant) -> LoadOutcome {
+        let (key, hash) = (record.key.bytes, self.hash_key(record.key));
+        let request = Request { key, hash, operation: Operation::Get(Get::default()) };
+        let Some(saved) = &record.item else {
+            self.remove_record(key, hash);
+            return LoadOutcome::Done;
+        };
+        if saved.is_first {
+            self.remove_record(key, hash);
+        } else if self.find_settled(&request, now).is_err() {
+            return LoadOutcome::Done;
+        }
+        let outcome = if saved.deadline.is_past(now) {
+            LoadOutcome::Expired
+        } else if self.load_content(&request, saved, record.content, now).is_none() {
+            LoadOutcome::NoRoom
+        } else {
+            return LoadOutcome::Done;
+        };
+        self.remove_record(key, hash);
+        outcome
+    }
+
+    /// Drops all that was loaded.
+    pub fn forget_loaded(&mut self) {
+        self.run_deferred_free();
+        self.clear();
+        self.reset_counters();
+    }
+
+    /// Ends the loading of a snapshot whose CAS tokens are below `next_version`. Returns how many items were evicted
+    /// meanwhile.
+    ///
+    /// Clients may hold tokens that were given after the snapshot, so new ones follow from the time.
+    pub fn end_loading(&mut self, next_version: u64, now: Instant) -> u64 {
+        let least = next_version.max(now.as_millis() * VERSIONS_PER_MILLISECOND);
+        self.next_cas += least.saturating_sub(self.next_cas).next_multiple_of(self.cas_step);
+        let evicted = self.counters.evictions;
+        self.reset_counters();
+        evicted
+    }
+
+    /// Stores or adds the content of a record, and gives the item what it had. `None` without room.
+    fn load_content(
+        &mut self,
+        request: &Request<'_>,
+        saved: &SavedItem,
+        content: &[u8],
+        now: Instant,
+    ) -> Option<()> {
+        let head = match saved.value_type {
+            ValueType::String if saved.is_first => {
+                self.load_string(request, saved, content, now)?
+            }
+            ValueType::String => {
+                let append = Store { mode: StoreMode::Append, ..Store::set(content) };
+                self.add_part(request, Operation::Store(append), now)?
+            }
+            value_type => {
+                let (function, arguments) = adding_call(value_type, content);
+                let call = Operation::Call(Call::new(function, Arguments(&arguments)));
+                let head = self.add_part(request, call, now)?;
+                let head = self.set_deadline(request.hash, &head, saved.deadline, now);
+                // It takes memory to give an item a deadline.
+                (self.deadline_of(&head) <= saved.deadline).then_some(head)?
+            }
+        };
+        let typed = if saved.value_type == ValueType::String { 0 } else { BINARY_KEY };
+        let marks = head.marks & EXTENSIONS | saved.marks & !EXTENSIONS | typed;
+        let used = item::stamp(now).wrapping_sub(saved.idle_seconds.min(IDLE_SECONDS_MAX) * 125);
+        let accessed = used & !self.frequency_mask | head.accessed & self.frequency_mask;
+        item::set_used(self.slab.memory_mut(), head.item, accessed, marks);
+        item::set_version(self.slab.memory_mut(), head.item, saved.version);
+        self.drain_inline(now);
+        Some(())
+    }
+
+    fn load_string(
+        &mut self,
+        request: &Request<'_>,
+        &SavedItem { flags, deadline, version, .. }: &SavedItem,
+        value: &[u8],
+        now: Instant,
+    ) -> Option<Head> {
+        if !self.fits(request.key.len(), flags, value.len() as u64)
+            || !self.make_index_room(request.hash, now)
+        {
+            return None;
+        }
+        let (database, content) = (request.database(), Content::Bytes(value));
+        self.put(request, None, &Put { database, flags, deadline, marks: 0, version, content }, now)
+    }
+
+    /// Performs an operation that adds to a value. `None` if it is refused.
+    fn add_part(
+        &mut self,
+        request: &Request<'_>,
+        operation: Operation<'_>,
+        now: Instant,
+    ) -> Option<Head> {
+        let is_added = match self.execute(&Request { operation, ..*request }, now) {
+            Response::Stored { .. } => true,
+            // The number of elements, and no error.
+            Response::Data(data) => data.0.starts_with(b":"),
+            _ => false,
+        };
+        self.find_any(request.key, request.hash).filter(|_| is_added).map(|(_, head)| head)
+    }
+}
+
+/// The function that adds these elements to a collection, and its arguments.
+fn adding_call(value_type: ValueType, content: &[u8]) -> (Function, Vec<u8>) {
+    let mut arguments = Vec::with_capacity(2 * content.len());
+    let mut writer = DataWriter(&mut arguments);
+    for (number, string) in saved_elements(content).enumerate() {
+        match string.try_into() {
+            // The shortest text that is read as the same number.
+            Ok(score) if value_type == ValueType::SortedSet && number % 2 == 0 => {
+                writer.bytes(format!("{:e}", f64::from_le_bytes(score)).as_bytes());
+            }
+            _ => writer.bytes(string),
+        }
+    }
+    let function = match value_type {
+        ValueType::List => Function::RPush,
+        ValueType::Set => Function::SAdd,
+        ValueType::Hash => Function::HSet,
+        ValueType::SortedSet => Function::ZAdd,
+        ValueType::String => unreachable!("a string is no collection"),
+    };
+    (function, arguments)
+}

@@ -1,0 +1,311 @@
+//! A shard's items as the records of a snapshot, in slices between which it goes on serving.
+//!
+//! The walk goes through the hashes in the order of their reversed bits. A bucket is one stretch of that order, and
+//! a split divides the stretch, so each key is passed exactly once however the index grows, and a comparison tells
+//! whether a key has been passed. An item is saved as it is at that moment. If it goes later, for whatever reason, a
+//! deletion follows it; a flush makes void what was written before it.
+//!
+//! A long string is pinned and written in parts. A large collection is written in parts as long as it does not
+//! change; if it does, it is written again in one go, which is the only work here that has no bound.
+//!
+//! Refused: copying items before they change, which needs memory in proportion to the writes; following all changes,
+//! which a snapshot with a limited rate might never catch up with.
+
+use std::mem;
+
+use super::item::{self, EXTENSIONS, Head};
+use super::removal::RemovalReason;
+use super::{PIECE_HEADER_BYTES, Shard};
+use crate::prefetch::prefetch;
+use ringlane_collections::{BlockId, Collection};
+use ringlane_snapshot::{CoreSummary, SavedItem, SavedRecord, SavedRecords, put_element};
+use ringlane_types::ValueType;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Databases, Key, KeyBuf};
+use ringlane_types::request::ItemRef;
+use ringlane_types::time::Instant;
+
+#[cfg(test)]
+mod tests;
+
+/// A slice ends after this many bytes, or this many buckets. Also the length of a part.
+const SLICE_BYTES: usize = 64 << 10;
+const SLICE_BUCKETS: usize = 32;
+/// Longest value that is written with its bucket.
+const SHORT_BYTES: usize = 16 << 10;
+/// Bytes of deletions that may wait for [`Shard::save_removals`]. With more the snapshot is lost.
+const REMOVED_BYTES_MAX: usize = 8 << 20;
+/// The position behind the last hash.
+const END: u64 = 1 << 32;
+
+/// A snapshot that is being taken.
+#[derive(Default)]
+pub(super) struct Saving {
+    /// Keys whose reversed hash is below this have been passed.
+    position: u64,
+    /// Those of the last bucket that are written apart, the last one first.
+    apart: Vec<KeyBuf>,
+    /// How far that one has come.
+    part: Option<Part>,
+    /// Deletions of passed keys whose item has gone, perhaps to be replaced.
+    removed: Vec<u8>,
+    has_overflowed: bool,
+    summary: CoreSummary,
+}
+
+/// Where the next part of a value begins.
+#[derive(Clone, Copy)]
+enum Part {
+    /// At this byte of a pinned item.
+    String { item: ItemRef, at: usize },
+    /// At this element of a collection, if it still has this version.
+    Collection { version: u64, at: usize },
+}
+
+/// What is to be done about a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CollectionState {
+    /// It can be saved.
+    Whole,
+    /// A command has done a part of its work on it, and will do the rest.
+    Changing,
+    /// The same, but the rest will never be done.
+    Torn,
+}
+
+/// More keys have gone at once than could be noted, so the snapshot would bring some back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemovalsLost;
+
+impl Saving {
+    /// Notes that all items are gone, and the index begins anew.
+    pub(super) fn note_clear(&mut self) {
+        self.position = END;
+    }
+
+    pub(super) fn note_flush(&mut self, databases: Databases) {
+        for database in databases.iter() {
+            self.summary.flushed[database.index()] = self.summary.records;
+        }
+    }
+
+    fn put_deletion(&mut self, key: Key<'_>, out: &mut Vec<u8>) {
+        SavedRecord::deletion(key).put(out);
+        self.summary.records += 1;
+    }
+}
+
+impl Shard {
+    /// Begins a snapshot, in the place of one that is under way.
+    pub fn begin_save(&mut self) {
+        assert!(!self.has_tombstones(), "a snapshot has no place for tombstones");
+        self.end_save();
+        (self.saving, self.is_watched) = (Some(Box::default()), true);
+    }
+
+    /// Ends the snapshot, if there is one, and tells what has been written.
+    pub fn end_save(&mut self) -> Option<CoreSummary> {
+        let Saving { part, mut summary, .. } = *self.saving.take()?;
+        self.is_watched = self.feed.is_some();
+        if let Some(Part::String { item, .. }) = part {
+            self.unpin(item);
+        }
+        summary.next_version = self.next_cas;
+        summary.memory_bytes = u64::from(self.slab.pages_in_use()) * self.slab.page_bytes() as u64;
+        Some(summary)
+    }
+
+    /// Notes an item that leaves the index.
+    pub(super) fn note_unsaved(&mut self, head: &Head, reason: RemovalReason) {
+        let Some(saving) = &mut self.saving else { return };
+        let memory = self.slab.memory();
+        let place = head.hash(memory, &self.hash_secret).bucket_bits().reverse_bits();
+        if reason != RemovalReason::Flushed && u64::from(place) < saving.position {
+            saving.has_overflowed |= saving.removed.len() > REMOVED_BYTES_MAX;
+            if !saving.has_overflowed {
+                SavedRecord::deletion(head.full_key(memory)).put(&mut saving.removed);
+            }
+        }
+    }
+
+    /// Appends deletions of the keys that were passed and have gone since the last call. Due after every turn.
+    pub fn save_removals(&mut self, out: &mut Vec<u8>, now: Instant) -> Result<(), RemovalsLost> {
+        let mut saving = self.saving.take().expect("it was begun");
+        let mut removed = mem::take(&mut saving.removed);
+        for record in SavedRecords::new(&removed) {
+            let key = record.expect("it was written here").key;
+            if self.find_alive(key, now).is_none() {
+                saving.put_deletion(key, out);
+            }
+        }
+        removed.clear();
+        saving.removed = removed;
+        if self.saving.insert(saving).has_overflowed { Err(RemovalsLost) } else { Ok(()) }
+    }
+
+    /// Appends the records of the next slice. False if all keys have been passed.
+    pub fn save_slice(
+        &mut self,
+        out: &mut Vec<u8>,
+        now: Instant,
+        state_of: impl Fn(KeyHash) -> CollectionState,
+    ) -> bool {
+        let mut saving = self.saving.take().expect("it was begun");
+        let (full, mut buckets) = (out.len() + SLICE_BYTES, 0);
+        while out.len() < full {
+            if let Some(key) = saving.apart.pop() {
+                let state = state_of(self.hash_key(key.get()));
+                let waits = state == CollectionState::Changing;
+                if !waits {
+                    saving.part = self.save_part(&mut saving, key.get(), state, out, now);
+                }
+                if waits || saving.part.is_some() {
+                    saving.apart.push(key);
+                    break;
+                }
+            } else if saving.position < END && buckets < SLICE_BUCKETS {
+                self.save_bucket(&mut saving, out, now, &state_of);
+                buckets += 1;
+            } else {
+                break;
+            }
+        }
+        let has_more = saving.position < END || !saving.apart.is_empty();
+        self.saving = Some(saving);
+        has_more
+    }
+
+    fn save_bucket(
+        &self,
+        saving: &mut Saving,
+        out: &mut Vec<u8>,
+        now: Instant,
+        state_of: &impl Fn(KeyHash) -> CollectionState,
+    ) {
+        let memory = self.slab.memory();
+        let (bucket, bits) = self.index.bucket_with((saving.position as u32).reverse_bits());
+        saving.position += END >> bits;
+        self.index.visit_bucket(memory, bucket, |item| prefetch(&memory[item::offset(item)]));
+        self.index.visit_bucket(memory, bucket, |item| {
+            let head = Head::read(memory, item);
+            if !self.is_alive(&head, now) {
+                return;
+            }
+            let is_short = head.chain(memory).is_none() && head.value_bytes(memory) <= SHORT_BYTES;
+            if is_short
+                && (!head.is_typed() || state_of(self.hash_of(&head)) == CollectionState::Whole)
+            {
+                self.put_part(&mut saving.summary, &head, 0, out, now);
+            } else {
+                saving.apart.push(head.full_key(memory).into());
+            }
+        });
+    }
+
+    /// Appends the next part of a key that is written apart. Returns where another one begins.
+    fn save_part(
+        &mut self,
+        saving: &mut Saving,
+        key: Key<'_>,
+        state: CollectionState,
+        out: &mut Vec<u8>,
+        now: Instant,
+    ) -> Option<Part> {
+        if let Some(Part::String { item, at }) = saving.part {
+            let head = Head::read(self.slab.memory(), item);
+            let next = self.put_part(&mut saving.summary, &head, at, out, now);
+            if next.is_none() {
+                self.unpin(item);
+            }
+            return next.map(|at| Part::String { item, at });
+        }
+        let Some(head) = self.find_alive(key, now).filter(|_| state != CollectionState::Torn)
+        else {
+            saving.put_deletion(key, out);
+            return None;
+        };
+        let is_string = self.type_of(&head) == ValueType::String;
+        let (from, is_repeated) = match saving.part {
+            Some(Part::Collection { version, at }) if !is_string && version == head.version => {
+                (at, false)
+            }
+            part => (0, part.is_some() && !is_string),
+        };
+        let mut at = self.put_part(&mut saving.summary, &head, from, out, now)?;
+        if is_repeated {
+            // It might change again before each further attempt has ended.
+            loop {
+                at = self.put_part(&mut saving.summary, &head, at, out, now)?;
+            }
+        }
+        if is_string {
+            self.pin(head.item);
+            return Some(Part::String { item: head.item, at });
+        }
+        Some(Part::Collection { version: head.version, at })
+    }
+
+    /// Appends a part of a value, from byte or element number `from` on. Returns where the rest begins.
+    fn put_part(
+        &self,
+        summary: &mut CoreSummary,
+        head: &Head,
+        from: usize,
+        out: &mut Vec<u8>,
+        now: Instant,
+    ) -> Option<usize> {
+        let memory = self.slab.memory();
+        let mut saved = SavedItem {
+            is_first: from == 0,
+            is_last: false,
+            value_type: self.type_of(head),
+            marks: head.marks & !EXTENSIONS,
+            flags: head.flags(memory),
+            version: head.version,
+            deadline: self.deadline_of(head),
+            idle_seconds: item::seconds_between(self.used_at(head), item::stamp(now)),
+        };
+        let (start, mut next) = (out.len(), None);
+        saved.put(head.full_key(memory), out, |out| {
+            next = match saved.value_type {
+                ValueType::String => self.put_bytes(head, from, out),
+                _ => self.put_elements(head, from, out),
+            };
+            next.is_none()
+        });
+        saved.is_last = next.is_none();
+        summary.count(&saved, out.len() - start);
+        next
+    }
+
+    fn put_bytes(&self, head: &Head, from: usize, out: &mut Vec<u8>) -> Option<usize> {
+        let (value, end, mut at) = (self.value_of(head), from + SLICE_BYTES, 0);
+        for piece in value.parts() {
+            let within = |position: usize| position.saturating_sub(at).min(piece.len());
+            out.extend_from_slice(&piece[within(from)..within(end)]);
+            at += piece.len();
+        }
+        (end < at).then_some(end)
+    }
+
+    fn put_elements(&self, head: &Head, from: usize, out: &mut Vec<u8>) -> Option<usize> {
+        let (memory, show) = (self.slab.memory(), |string: &[u8]| put_element(string, out));
+        let Some(chain) = head.chain(memory) else {
+            let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
+            Collection::show_packed(self.type_of(head), packed, show);
+            return None;
+        };
+        let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
+        let read = |block: BlockId| &memory[item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES..];
+        collection.show_blocks((from, SLICE_BYTES), read, show)
+    }
+
+    fn find_alive(&self, key: Key<'_>, now: Instant) -> Option<Head> {
+        let (_, head) = self.find_any(key.bytes, self.hash_key(key))?;
+        self.is_alive(&head, now).then_some(head)
+    }
+
+    fn is_alive(&self, head: &Head, now: Instant) -> bool {
+        !self.flush.is_flushed(head, self.slab.memory()) && !self.deadline_of(head).is_past(now)
+    }
+}
