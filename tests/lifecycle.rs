@@ -1,6 +1,8 @@
 //! How the real server's life begins and ends: signals, the pid file, the unix socket's path.
 
 mod live;
+#[path = "lifecycle/snapshots.rs"]
+mod snapshots;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -135,7 +137,7 @@ fn signals_that_ask_for_the_end_end_it_in_order() {
 #[test]
 fn signals_that_ask_for_what_it_does_not_offer_do_not_end_it() {
     let mut node = Node::start(&scratch("ignored"));
-    let ignored = "SIGUSR2 ignored: settings change only with a restart";
+    let ignored = "SIGUSR2 ignored: there is no --snapshot-dir";
     let nothing_to_read = "nothing to reload: there is no --auth-file";
     for (signal, answer) in [("HUP", nothing_to_read), ("USR2", ignored), ("HUP", nothing_to_read)]
     {

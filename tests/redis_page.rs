@@ -32,6 +32,10 @@ fn difference(command: RespCommand) -> &'static str {
             "Values of about 2,000 bytes at most: longer ones would hold up a core. In a cluster as `EXEC`."
         }
         BitCount => "`START` without `END` is that of Valkey 8.",
+        Save => "Needs `--snapshot-dir` ([restart.md](restart.md)). Only its own client waits.",
+        BgSave => {
+            "Needs `--snapshot-dir`. No fork, so not of one moment: see [restart.md](restart.md)."
+        }
         BitField | BitFieldRo => "At most 2,048 operations at once.",
         Rename | RenameNx | Move => {
             "The value is stored anew before the old one is removed, which needs memory for both. \
@@ -163,7 +167,7 @@ const MISSING: &[(&str, &str)] = &[
         "Scripts and functions do not run",
         "EVAL EVALSHA EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION SCRIPT",
     ),
-    ("Nothing is written to disk", "BGREWRITEAOF BGSAVE LASTSAVE SAVE"),
+    ("There are snapshots, but no log of writes", "BGREWRITEAOF"),
     (
         "Nodes have a protocol of their own, and any node answers for any key",
         "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",

@@ -264,6 +264,19 @@ def exercise_secrets(start, directory, server_path):
     ended(server)
 
 
+def exercise_snapshots(start, directory):
+    """Snapshots by command and at shutdown, older ones removed, and a start with the last one."""
+    for is_first in (True, False):
+        port = free_port()
+        server = start("-p", port, "-m", 64, "--snapshot-dir", f"{directory}/snapshots", "--snapshot-keep", 1)
+        client = Client(("127.0.0.1", port))
+        assert (b"VALUE" in client.ask(b"get kept\r\n")) != is_first
+        client.set_and_get(b"kept", b"v" * 300_000)
+        assert Client(("127.0.0.1", port)).ask(b"*1\r\n$4\r\nSAVE\r\n", b"\r\n") == b"+OK\r\n"
+        terminate(server)
+        ended(server)
+
+
 def exercise(server_path, wrapper=(), watch=lambda pid: None):
     """Runs the server several times, as differently as its flags allow, and talks to it."""
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
@@ -333,6 +346,7 @@ def exercise(server_path, wrapper=(), watch=lambda pid: None):
         ended(server)
 
         exercise_secrets(start, directory, server_path)
+        exercise_snapshots(start, directory)
 
         # Two nodes of a cluster, which answer for each other; one is killed, one leaves.
         key = Path(directory, "key")

@@ -105,6 +105,13 @@ mod tests {
             notify-keyspace-events = "KEA"
             change-channel = "changes"
             prefix-delimiter = ":"
+            snapshot-dir = "/var/lib/ringlane"
+            snapshot-every = "15m"
+            snapshot-keep = 3
+            snapshot-rate = "100MiB"
+            snapshot-compression = "lz4"
+            snapshot-max-age = "1h"
+            snapshot-strict = true
             pid-file = "/tmp/ringlane.pid"
             cluster-listen = "0.0.0.0:7000"
             cluster-advertise = "127.0.0.2:7000"

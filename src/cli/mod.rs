@@ -23,6 +23,7 @@ mod memcached;
 mod operate;
 pub mod resolve;
 pub mod settings;
+mod snapshots;
 mod tls;
 mod users_file;
 mod values;
@@ -85,6 +86,9 @@ enum CliCommand {
     /// Show the cluster of a running node, or change it.
     #[command(subcommand)]
     Cluster(inquire::Inquiry),
+    /// List, verify or inspect the snapshots in a directory.
+    #[command(subcommand)]
+    Snapshot(snapshots::SnapshotCommand),
     /// Read a password from standard input and print its hash, for a TOML file of users.
     HashPassword,
     #[command(flatten)]
@@ -121,6 +125,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         Some(CliCommand::HashPassword) => return users_file::hash_of_input().map(Command::Print),
         Some(CliCommand::Operate(operation)) => return operation.perform().map(Command::Exit),
         Some(CliCommand::Completions { shell }) => return Ok(Command::Print(completions(shell))),
+        Some(CliCommand::Snapshot(command)) => return snapshots::run(&command).map(Command::Print),
         Some(CliCommand::Cluster(inquiry)) => {
             return inquire::inquire(inquiry).map(Command::Print);
         }

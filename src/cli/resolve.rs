@@ -78,6 +78,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         permissions: permissions(&settings),
         prefix_delimiter: settings.prefix_delimiter.map(|delimiter| delimiter.0),
         notifications: notifications(&settings),
+        snapshots: super::snapshots::resolve(&settings)?,
         pid_file: settings.pid_file,
         queues: Queues::for_cores(cpus.len()),
         cluster,

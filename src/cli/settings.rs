@@ -9,9 +9,10 @@ use serde::Deserialize;
 use super::key_file::KeyFile;
 use super::users_file::UsersFile;
 use super::values::{
-    ClientAuthMode, CpuList, Delimiter, EventLetters, EvictionName, ItemSize, ListenArgument,
-    LogFormatName, LogName, Member, MemorySize, Micros, NodeId, Port, PositiveNumber, RingHashName,
-    Seconds, SocketAddress, TlsVersionList, UnitDuration, UnixMode, UserFieldName, list, text,
+    ClientAuthMode, CompressionName, CpuList, Delimiter, EventLetters, EvictionName, ItemSize,
+    ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros, NodeId, Port,
+    PositiveNumber, RingHashName, Seconds, SocketAddress, TlsVersionList, UnitDuration, UnixMode,
+    UserFieldName, list, text,
 };
 
 /// Declares [`Settings`], so that a setting is named once.
@@ -246,6 +247,32 @@ pub struct Settings {
     /// Write the process id to this file while the server runs
     #[arg(short = 'P', long, alias = "pidfile", value_name = "FILE", help_heading = LOG)]
     pub pid_file: Option<PathBuf>,
+    /// Save the items there at shutdown and by command, and load them at the start [default: none]
+    #[arg(long, value_name = "DIR", help_heading = SNAPSHOTS)]
+    pub snapshot_dir: Option<PathBuf>,
+    /// Also take a snapshot this long after the last one [default: never]
+    #[arg(long, value_name = "DURATION", help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "text")]
+    pub snapshot_every: Option<UnitDuration>,
+    /// Snapshots that are kept [default: 2]
+    #[arg(long, value_name = "COUNT", help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "text")]
+    pub snapshot_keep: Option<PositiveNumber>,
+    /// Bytes written in a second while the node serves [default: 512MiB]
+    #[arg(long, value_name = "SIZE", help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "text")]
+    pub snapshot_rate: Option<MemorySize>,
+    /// Compression of snapshots: none or lz4 [default: none]
+    #[arg(long, value_name = "NAME", help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "text")]
+    pub snapshot_compression: Option<CompressionName>,
+    /// Load no snapshot that is older [default: any age]
+    #[arg(long, value_name = "DURATION", help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "text")]
+    pub snapshot_max_age: Option<UnitDuration>,
+    /// Refuse to start if the newest snapshot is faulty, too old or too large
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = SNAPSHOTS)]
+    pub snapshot_strict: Option<bool>,
     /// Join or found a cluster: address for gossip (UDP) and links (TCP) [default: standalone]
     #[arg(long, value_name = "ADDR:PORT", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]
@@ -407,6 +434,7 @@ const TLS: &str = "TLS";
 const CORES: &str = "Cores";
 const ITEMS: &str = "Items";
 const CLIENTS: &str = "What clients may do";
+const SNAPSHOTS: &str = "Snapshots";
 const CLUSTER: &str = "Cluster";
 const LOG: &str = "Log and statistics";
 

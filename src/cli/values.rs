@@ -15,6 +15,7 @@ use ringlane::config::tls::{TlsVersions, UserField};
 use ringlane::config::{CORES_MAX, LogFormat, LogLevel};
 use ringlane_ring::RingHash;
 use ringlane_shard::Eviction;
+use ringlane_snapshot::SnapshotCompression;
 use ringlane_types::key_event::KeyspaceEvents;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 
@@ -364,6 +365,19 @@ impl FromStr for EvictionName {
     fn from_str(text: &str) -> Result<Self, String> {
         let reason = "is not an eviction policy: use one of";
         by_name(&Eviction::NAMES, text, reason).map(Self)
+    }
+}
+
+/// A way to store records, by name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompressionName(pub SnapshotCompression);
+
+impl FromStr for CompressionName {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = [SnapshotCompression::None, SnapshotCompression::Lz4];
+        let named = all.into_iter().find(|compression| compression.name() == text);
+        named.map(Self).ok_or_else(|| "is not a compression: use none or lz4".into())
     }
 }
 

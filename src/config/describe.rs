@@ -72,6 +72,7 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
         line("key prefixes", format!("counted up to {}", char::from(delimiter)));
     }
     describe_notifications(&config.notifications, &mut line);
+    config.snapshots.iter().for_each(|snapshots| line("snapshots", snapshots.describe()));
     if let Some(path) = &config.pid_file {
         line("pid file", path.display().to_string());
     }

@@ -19,6 +19,7 @@ pub mod node_address;
 pub mod notifications;
 pub mod size;
 mod slow_log;
+mod snapshots;
 pub mod tls;
 
 pub use address_limits::AddressLimits;
@@ -32,6 +33,7 @@ use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
 use size::Size;
 pub use slow_log::SlowLogConfig;
+pub use snapshots::SnapshotConfig;
 use tls::TlsConfig;
 
 const KIB: u64 = 1 << 10;
@@ -153,6 +155,8 @@ pub struct Config {
     pub notifications: Notifications,
     /// File that holds the process id while the node runs.
     pub pid_file: Option<PathBuf>,
+    /// Snapshots; `None` for a node that keeps nothing on disk.
+    pub snapshots: Option<SnapshotConfig>,
     /// Bounds of every queue and buffer.
     pub queues: Queues,
     /// Cluster settings. `None` for a standalone node.
@@ -305,6 +309,7 @@ impl Default for Config {
             prefix_delimiter: None,
             notifications: Notifications::default(),
             pid_file: None,
+            snapshots: None,
             queues: Queues::default(),
             cluster: None,
         }
@@ -408,6 +413,7 @@ impl Config {
         })?;
         self.check_addresses()?;
         self.check_memory()?;
+        self.snapshots.iter().try_for_each(|it| it.check(self.cluster.is_some()))?;
         require(self.connections_max > 0, || {
             "0 connections would serve no client: allow at least 1".into()
         })?;

@@ -42,6 +42,7 @@ mod keys;
 mod login;
 mod meanings;
 mod reports;
+mod snapshot;
 mod steering;
 mod stream;
 mod survey;
@@ -215,6 +216,9 @@ impl Admin {
         if let Some(command) = SteeringRequest::parse(request.target) {
             return self.steer(request, &command, visitor).await;
         }
+        if request.path() == b"/snapshot" {
+            return self.snapshot(request, visitor).await.unwrap_or_else(|refusal| refusal);
+        }
         let Some(page) = Page::at(request.path()) else {
             let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /memory, /bigkeys, /rates, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
@@ -261,6 +265,9 @@ impl Admin {
 
     /// The state of this node, and the page that gives the reasons.
     fn status(&self) -> (NodeStatus, serde_json::Value) {
+        if let Some(percent) = self.node.snapshot_status().and_then(|it| it.loading_percent) {
+            return health::loading(percent);
+        }
         let members = self.node.members();
         // Until the governor has told of its cluster, this node belongs to none.
         let members = members.as_deref().cloned().unwrap_or_default();
@@ -297,6 +304,7 @@ impl Admin {
             verbosity: node.verbosity(),
             flushed_at: node.flushed_at(),
             certificate_expiry: node.certificate_expiry(),
+            persistence: node.snapshot_status().as_ref(),
             cores: &cores,
             connections: &connections.concat(),
             redis_cluster: false,

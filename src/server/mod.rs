@@ -61,7 +61,9 @@ mod sampler;
 mod scratch;
 pub mod secret_file;
 mod sending;
+mod shared_snapshots;
 pub mod signals;
+pub mod snapshots;
 pub mod tls;
 mod topology;
 mod transport;
@@ -79,6 +81,7 @@ use node::Node;
 use pid_file::PidFileError;
 use prefault::{PrefaultSender, Prefaulter};
 use signals::Signals;
+use snapshots::{CoreSnapshots, Keeper};
 use tls::Tls;
 use worker::{Worker, WorkerParts};
 
@@ -104,6 +107,8 @@ pub enum ServerError {
     },
     /// A file of the TLS settings cannot be used; this sentence says why.
     Tls(String),
+    /// A snapshot cannot be loaded or saved; this sentence says why.
+    Snapshot(String),
     /// Signals cannot be received.
     Signals(io::Error),
     /// An eventfd cannot be created.
@@ -145,7 +150,7 @@ impl fmt::Display for ServerError {
             ServerError::Core { cpu, reason } => {
                 write!(f, "cannot start a core on CPU {cpu}: {reason}")
             }
-            ServerError::Tls(sentence) => f.write_str(sentence),
+            ServerError::Tls(sentence) | ServerError::Snapshot(sentence) => f.write_str(sentence),
             ServerError::Signals(error) => write!(f, "cannot receive signals: {error}"),
             ServerError::Doorbell(error) => write!(f, "cannot create an eventfd: {error}"),
             ServerError::Random(error) => {
@@ -192,21 +197,25 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
     let others = cluster::sockets::open(&config)
         .map_err(|(address, error)| ServerError::Listen { address, error })?;
     let hash_seed = random_seed();
-    let StartedCores { node, handles, lanes } = start_cores(config, listeners, hash_seed)?;
+    let StartedCores { node, handles, lanes, keeper } = start_cores(config, listeners, hash_seed)?;
     let pid_file = node.config.pid_file.as_deref().map(pid_file::write);
     let pid_file = pid_file.transpose().map_err(ServerError::PidFile)?;
     let control = control_executor::start(node.clone(), lanes, admin, others, hash_seed)
         .map_err(ServerError::Control)?;
-    announce(&node);
-
     let listening = signals.deliver_to(node.clone()).map_err(ServerError::Signals)?;
+    let keeping = keeper.map_or(Ok(None), |keeper| keeper.start(node.clone(), hash_seed));
+    if keeping.is_ok() && !node.is_stopping() {
+        announce(&node);
+    }
     for handle in handles {
         let _ = handle.join();
     }
+    let kept = keeping.and_then(|it| it.map_or(Ok(()), |it| it.join().expect("panics end it all")));
     node.end();
     let _ = control.join();
     listening.end();
     drop(pid_file);
+    kept.map_err(ServerError::Snapshot)?;
     log::info!("stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
     match (node.superseded_by(), &node.config.cluster) {
         (Some(by), Some(cluster)) => {
@@ -222,6 +231,8 @@ struct StartedCores {
     handles: Vec<ExecutorJoinHandle<()>>,
     /// The control executor's lanes to them.
     lanes: Vec<MessageLane>,
+    /// They wait for it, on a node that takes snapshots.
+    keeper: Option<Keeper>,
 }
 
 /// Starts the cores of a node, each with its listeners.
@@ -240,6 +251,7 @@ fn start_cores(
     let (meshes, lanes) = mesh::build(core_count, ring_bytes, doorbells.clone());
     let hash_secret = draw_secret().map_err(ServerError::Random)?;
     let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
+    let (keeper, mut snapshots) = Keeper::open(&config).map_err(ServerError::Snapshot)?;
     let node = Arc::new(Node::new(config, doorbells, tls));
 
     let (prefault_sender, _) = prefault::start().map_err(ServerError::Prefault)?;
@@ -251,9 +263,10 @@ fn start_cores(
         let hash_secret = hash_secret.clone();
         let parts =
             CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender };
+        let snapshots = snapshots.next();
         let started = started.clone();
         let handle = executor::builder(&format!("core-{core}"), Placement::Fixed(cpu))
-            .spawn(move || async move { run_core(parts, started) })
+            .spawn(move || async move { run_core(parts, snapshots, started) })
             .map_err(|error| ServerError::Core { cpu, reason: thread_refusal(&error) })?;
         handles.push(handle);
     }
@@ -264,7 +277,7 @@ fn start_cores(
             reason: error.to_string(),
         })?;
     }
-    Ok(StartedCores { node, handles, lanes })
+    Ok(StartedCores { node, handles, lanes, keeper })
 }
 
 struct CoreParts {
@@ -277,7 +290,11 @@ struct CoreParts {
     prefault_sender: PrefaultSender,
 }
 
-fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>)>) {
+fn run_core(
+    parts: CoreParts,
+    mut snapshots: Option<CoreSnapshots>,
+    started: mpsc::Sender<(usize, io::Result<()>)>,
+) {
     let CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender } = parts;
     let config = &node.config;
     let hash_secret = Rc::new(hash_secret);
@@ -346,7 +363,11 @@ fn run_core(parts: CoreParts, started: mpsc::Sender<(usize, io::Result<()>)>) {
     };
     let _ = started.send((core, Ok(())));
     drop(started);
-    Worker::new(WorkerParts { net, mesh, engine, node, listeners, prefaulter }).run();
+    if snapshots.as_ref().is_none_or(|it| it.load(&mut engine, &node, &mut prefaulter)) {
+        let parts = WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter };
+        let mut engine = Worker::new(parts).run(&mut snapshots);
+        snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));
+    }
 }
 
 /// Why a core's thread could not be started, with the fix if there is one.

@@ -14,11 +14,13 @@ use super::audit::{AuditEvent, AuditLog};
 use super::clock::Clock;
 use super::doorbell::Doorbell;
 use super::quota::Quotas;
+use super::shared_snapshots::SharedSnapshots;
 use super::tls::Tls;
 use super::watchers::Watchers;
 use crate::config::{Config, ListenerKind, LogLevel};
 use crate::latency::SlowLog;
 use crate::stats::ClusterView;
+use crate::stats::persistence::SnapshotStatus;
 use crate::stats::slot_map::SlotMap;
 use ringlane_cluster::identity::Boot;
 use ringlane_protocol::Protocols;
@@ -40,6 +42,8 @@ pub struct Node {
     pub doorbells: Arc<[Doorbell]>,
     /// The certificates, if any port is encrypted.
     pub tls: Option<Tls>,
+    /// Its snapshots, if it takes any.
+    pub(super) snapshots: Option<SharedSnapshots>,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// Open connections of all cores.
@@ -103,6 +107,7 @@ impl Node {
         Self {
             logins: users.map(|users| Mutex::new(Logins::new(users))),
             verification_wanted: Condvar::new(),
+            snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
             slow_log: Mutex::new(Arc::new(SlowLog::new(config.slow_log))),
@@ -272,6 +277,11 @@ impl Node {
         let whence = source.map_or("the unix socket".to_owned(), |source| source.to_string());
         let line = format_args!("refused a login from {whence}: {}", why.sentence());
         self.log(log::Level::Warn, LogKind::Login, source, line);
+    }
+
+    /// The state of its snapshots, if it takes any.
+    pub fn snapshot_status(&self) -> Option<SnapshotStatus> {
+        self.snapshots.as_ref().map(SharedSnapshots::status)
     }
 
     /// When the first of its TLS certificates expires, in Unix seconds.

@@ -180,7 +180,7 @@ impl Prefaulter {
 /// It must get its share, though: it works under a lock of the whole process's memory. In the
 /// lowest class (SCHED_IDLE) it waited for seconds on a machine without an idle CPU, and so did
 /// each core that needed memory.
-fn use_batch_scheduling() {
+pub(super) fn use_batch_scheduling() {
     // SAFETY: all-zero bytes are a valid parameter, which the call only reads. Its result does not
     // matter to the thread.
     unsafe {

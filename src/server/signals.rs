@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | SIGTERM, SIGINT, SIGUSR1 | the node leaves its cluster and stops; a second signal skips the wait for other nodes. SIGUSR1 is memcached's graceful stop |
 //! | SIGHUP | the users of `--auth-file` and the TLS files are read again |
-//! | SIGUSR2 | only a log line: other settings are not reloaded at runtime |
+//! | SIGUSR2 | a snapshot is taken; without `--snapshot-dir` only a log line |
 //! | SIGPIPE | ignored by Rust's runtime |
 //! | SIGQUIT | the kernel's default: the process ends at once with a core dump, its purpose |
 
@@ -26,8 +26,8 @@ enum SignalAction {
     Stop,
     /// Reading users and certificates again.
     Reload,
-    /// Something this node does not support.
-    Ignore,
+    /// A snapshot.
+    Save,
 }
 
 /// All handled signals.
@@ -36,7 +36,7 @@ const HANDLED: [(i32, SignalAction); 5] = [
     (SIGINT, SignalAction::Stop),
     (SIGUSR1, SignalAction::Stop),
     (SIGHUP, SignalAction::Reload),
-    (SIGUSR2, SignalAction::Ignore),
+    (SIGUSR2, SignalAction::Save),
 ];
 
 /// The signals to this process. Once it exists none of them kills the process; those that arrive
@@ -100,9 +100,11 @@ fn act(signal: i32, earlier: &mut u32, node: &Node, files: &Reloading) {
             node.hurry();
         }
         Some(SignalAction::Reload) => files.request(node),
-        Some(SignalAction::Ignore) | None => {
-            log::warn!("{name} ignored: settings change only with a restart");
-        }
+        Some(SignalAction::Save) => match &node.snapshots {
+            Some(snapshots) => _ = snapshots.request(),
+            None => log::warn!("{name} ignored: there is no --snapshot-dir"),
+        },
+        None => log::warn!("{name} ignored"),
     }
     *earlier += u32::from(action == Some(SignalAction::Stop));
 }

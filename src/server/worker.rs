@@ -28,11 +28,13 @@ use super::outbound::Outbound;
 use super::prefault::Prefaulter;
 use super::quota::QuotaShare;
 use super::sending::Sending;
+use super::snapshots::CoreSnapshots;
 use crate::config::{ListenerKind, Reach};
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
 
 mod idling;
+mod saving;
 
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
 /// connections. Half a level of the TTL wheel's first ring, so that items expire within a second of
@@ -125,11 +127,11 @@ impl Worker {
         }
     }
 
-    /// Runs until the node shuts down and everything due has been sent.
+    /// Runs until the node shuts down and everything due has been sent. Returns its engine.
     ///
     /// It never yields to its executor, which has no other task and might not resume it: see
     /// [`super::executor`].
-    pub(super) fn run(mut self) {
+    pub(super) fn run(mut self, snapshots: &mut Option<CoreSnapshots>) -> Engine {
         self.core.node.doorbells[self.doorbell].set_ring(self.net.fd());
         self.acceptors.start(&mut self.net);
         loop {
@@ -144,7 +146,8 @@ impl Worker {
             {
                 break;
             }
-            let is_busy = outlook == TurnOutcome::Busy || self.mesh.has_arrivals();
+            let saves = snapshots.as_mut().is_some_and(|snapshots| self.save(snapshots));
+            let is_busy = outlook == TurnOutcome::Busy || saves || self.mesh.has_arrivals();
             if is_busy || is_measured {
                 self.submit();
             }
@@ -156,6 +159,7 @@ impl Worker {
             }
         }
         self.core.node.doorbells[self.doorbell].set_ring(-1);
+        self.core.engine
     }
 
     /// Runs a turn. Its kernel operations are queued when it returns, not submitted yet.
@@ -324,6 +328,7 @@ impl Worker {
         self.core.count_admin_refusals();
         self.core.note_outcomes();
         self.core.answer_reloads();
+        self.core.answer_saves();
         self.core.close_stalled();
         let core = &mut self.core;
         let missed = core.unchecked.missed_ends(&mut core.connections, core.now);

@@ -17,6 +17,8 @@ use ringlane_types::time::Instant;
 pub enum NodeStatus {
     /// It answers requests.
     Ok,
+    /// It loads a snapshot.
+    Loading,
     /// It belongs to no cluster yet.
     Forming,
     /// Fewer members are alive than requests need.
@@ -35,11 +37,19 @@ impl NodeStatus {
     pub fn name(self) -> &'static str {
         match self {
             NodeStatus::Ok => "ok",
+            NodeStatus::Loading => "loading",
             NodeStatus::Forming => "forming",
             NodeStatus::NoQuorum => "no quorum",
             NodeStatus::Draining => "draining",
         }
     }
+}
+
+/// The state of a node that has read this much of a snapshot, and its page.
+pub fn loading(percent: u8) -> (NodeStatus, Value) {
+    let mut page = NodeStatus::Loading.page();
+    page["percent"] = percent.into();
+    (NodeStatus::Loading, page)
 }
 
 /// The state of a node and its page. `cluster` is absent on a standalone node.

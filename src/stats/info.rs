@@ -4,6 +4,7 @@
 //! the Redis release whose commands are followed, and Ringlane's own stands beside it.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use super::{ConnectionCounters, Snapshot};
 use ringlane_shard::Eviction;
@@ -144,8 +145,22 @@ impl std::fmt::Display for Human {
     }
 }
 
-fn persistence(_: &Snapshot<'_>, text: &mut String) {
+fn persistence(snapshot: &Snapshot<'_>, text: &mut String) {
     lines! { text: loading = 0, async_loading = 0, }
+    let Some(status) = snapshot.persistence else { return };
+    let started = snapshot.now.before(snapshot.process.uptime);
+    let seconds = |time: Option<Duration>| time.map_or(-1, |time| time.as_secs() as i64);
+    lines! { text:
+        rdb_bgsave_in_progress = u8::from(status.saving_since.is_some()),
+        rdb_last_save_time = status.saved_at.unwrap_or(started).as_secs(),
+        rdb_last_bgsave_status = if status.failure.is_some() { "err" } else { "ok" },
+        rdb_last_bgsave_time_sec = seconds(status.last_duration),
+        rdb_current_bgsave_time_sec = seconds(status.saving_since.map(|at| snapshot.now.since(at))),
+        rdb_saves = status.saves,
+        rdb_last_load_keys_expired = status.loaded.expired,
+        rdb_last_load_keys_loaded = status.loaded.items,
+        aof_enabled = 0,
+    }
 }
 
 fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {

@@ -39,6 +39,7 @@ pub mod keyspace;
 mod kind;
 pub mod latency;
 pub mod memory;
+pub mod persistence;
 pub mod prometheus;
 pub mod rates;
 mod settings;
@@ -213,6 +214,8 @@ pub struct Snapshot<'a> {
     pub flushed_at: Instant,
     /// When the first of the TLS certificates expires, in Unix seconds.
     pub certificate_expiry: Option<u64>,
+    /// Its snapshots on disk, if it takes any.
+    pub persistence: Option<&'a persistence::SnapshotStatus>,
     /// All cores, in order.
     pub cores: &'a [CoreStats],
     /// The members, on a node of a cluster.

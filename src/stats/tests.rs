@@ -82,6 +82,7 @@ pub(super) fn with_snapshot(
         slow_log: &SlowLog::default(),
         verbosity: 1,
         certificate_expiry: None,
+        persistence: None,
         flushed_at: Instant::from_millis(1_699_999_990_000),
         cores: &cores,
         connections: &connections,

@@ -101,6 +101,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
         RespQuery::Config(_) | RespQuery::SetConfig(_) => ADMIN,
         RespQuery::Acl(super::resp::AclQuery::WhoAmI) => Categories::SLOW,
         RespQuery::Acl(_) => ADMIN,
+        RespQuery::Save(_) => ADMIN,
         RespQuery::Histograms(_) | RespQuery::SlowLog(_) => ADMIN,
         RespQuery::AwaitReplicas { .. } => Categories::SLOW,
         RespQuery::Maintenance => Categories::CONNECTION,

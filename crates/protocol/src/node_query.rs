@@ -56,6 +56,8 @@ pub enum RespQuery<'b> {
     MemoryStats,
     /// MEMORY DOCTOR: what is wrong with it.
     MemoryDoctor,
+    /// SAVE, BGSAVE and LASTSAVE: snapshots.
+    Save(SaveQuery),
     /// DBSIZE: the number of items in a database.
     ItemCount(Database),
     /// SCAN: some keys of a database.
@@ -92,6 +94,7 @@ impl RespQuery<'_> {
                     | Self::Redirect(_)
                     | Self::Unblock { .. }
                     | Self::Acl(_)
+                    | Self::Save(SaveQuery::Wait | SaveQuery::Begin | SaveQuery::Schedule)
                     | Self::SlowLog(SlowLogQuery::Reset)
             )
     }
@@ -109,6 +112,19 @@ pub enum SlowLogQuery {
     Length,
     /// Forgets them.
     Reset,
+}
+
+/// What is asked about snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaveQuery {
+    /// SAVE: takes one, and answers when it is on the disk.
+    Wait,
+    /// BGSAVE: begins one, unless one is under way.
+    Begin,
+    /// BGSAVE SCHEDULE: begins one, after that which is under way.
+    Schedule,
+    /// LASTSAVE: when the last one was complete.
+    Last,
 }
 
 /// A subcommand of ACL.

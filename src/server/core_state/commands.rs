@@ -11,6 +11,7 @@ use crate::server::core_message::{CoreMessage, CoreQuery, CoreReply, ItemsQuery,
 use crate::server::mesh::Mesh;
 use crate::server::net_ring::Token;
 use crate::server::node::Node;
+use crate::server::shared_snapshots::SaveTicket;
 use crate::server::tls::Reload;
 use crate::server::{process, topology};
 use crate::stats::keyspace::KeysTopic;
@@ -44,6 +45,7 @@ mod redirects;
 pub(super) mod redis_cluster;
 mod reloads;
 mod resp_queries;
+mod saves;
 mod survey;
 mod users;
 mod walks;
@@ -69,6 +71,8 @@ pub(super) struct NodeCommands {
     awaiting_reader: Vec<u32>,
     /// Those that wait for the TLS files to be read again, one per connection.
     reloads: Vec<(Token, u32, Reload)>,
+    /// Those that wait for a snapshot, likewise.
+    saves: Vec<(Token, u32, SaveTicket)>,
     logins: users::CoreLogins,
 }
 
@@ -198,6 +202,7 @@ impl CoreState {
             #[cfg(test)]
             CommandPlan::Later => self.answer_later(token, sequence),
             CommandPlan::Reload(reload) => self.await_reload(token, sequence, reload),
+            CommandPlan::Save(ticket) => self.await_save(token, sequence, ticket),
             CommandPlan::Data(data) => self.answer_data(token, sequence, &data),
             CommandPlan::Shared(text) => self.deliver_shared(token, sequence, text),
             CommandPlan::Walk(walk, core) => self.begin_walk(token, sequence, (walk, core), mesh),
@@ -564,6 +569,7 @@ fn with_snapshot(node: &Node, now: Instant, cores: &[CoreStats], look: impl FnOn
         verbosity: node.verbosity(),
         flushed_at: node.flushed_at(),
         certificate_expiry: node.certificate_expiry(),
+        persistence: node.snapshot_status().as_ref(),
         cores,
         connections: &[],
         redis_cluster: false,

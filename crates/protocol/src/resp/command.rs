@@ -369,6 +369,12 @@ commands! {
     Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Returns the role of the server, which is always `master`.
     Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN;
+    /// Takes a snapshot, and answers when it is on the disk.
+    Save b"SAVE" 1 "", None, Keys::NONE, Each, ADMIN;
+    /// Begins a snapshot.
+    BgSave b"BGSAVE" -1 "[SCHEDULE]", None, Keys::NONE, Each, ADMIN;
+    /// Returns when the last snapshot was complete.
+    LastSave b"LASTSAVE" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Returns how many other nodes have acknowledged writes.
     Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE;
     /// Describes the cluster to clients that choose nodes themselves.

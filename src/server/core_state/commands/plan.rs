@@ -13,6 +13,7 @@ use crate::config::SlowLogConfig;
 use crate::server::core_message::{CoreQuery, ItemsQuery};
 use crate::server::core_state::CoreState;
 use crate::server::core_state::replica_waits::ReplicaQuery;
+use crate::server::shared_snapshots::SaveTicket;
 use crate::server::tls::Reload;
 use crate::stats::keyspace::KeysTopic;
 use crate::stats::{Snapshot, Topic, memory};
@@ -59,6 +60,8 @@ pub(super) enum CommandPlan {
     AwaitReplicas(ReplicaQuery),
     /// That the TLS files have been read again.
     Reload(Reload),
+    /// That this snapshot has ended.
+    Save(SaveTicket),
     /// A list of all connections.
     ListConnections,
     /// An answer a second later, for tests.
@@ -223,6 +226,7 @@ impl CoreState {
             RespQuery::Monitor(options) => {
                 CommandPlan::Answer(self.begin_watch(index, WatchFilter::of_monitor(options)))
             }
+            RespQuery::Save(query) => self.plan_save(query),
             RespQuery::Acl(query) => self.plan_acl(query, index),
             RespQuery::AwaitReplicas { replicas, millis } => self
                 .replica_query(index, replicas, millis)

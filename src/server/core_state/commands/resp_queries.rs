@@ -89,6 +89,7 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let config = &node.config;
     let memory_bytes = node.knobs().memory_bytes.unwrap_or(config.memory_bytes);
     let slow_log = node.slow_log().config();
+    let every = config.snapshots.as_ref().and_then(|snapshots| snapshots.every);
     let settings = [
         ("appendonly", "no".to_owned()),
         (
@@ -102,7 +103,7 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ("maxmemory-policy", eviction_name(config.eviction).to_owned()),
         ("notify-keyspace-events", node.keyspace_events().to_string()),
         ("port", config.port.to_string()),
-        ("save", String::new()),
+        ("save", every.map(|every| format!("{} 0", every.as_secs())).unwrap_or_default()),
         ("slowlog-log-slower-than", slow_log.threshold_micros.to_string()),
         ("slowlog-max-len", slow_log.entries_max.to_string()),
         ("timeout", node.idle_timeout().map_or(0, |timeout| timeout.as_secs()).to_string()),

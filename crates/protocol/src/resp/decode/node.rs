@@ -4,7 +4,7 @@ use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, config, is_key};
 use crate::AdminCommand;
 use crate::resp::options::{Refusal, SYNTAX, integer};
-use crate::resp::{PopQuery, RespCommand, RespQuery, Scan, SlowLogQuery};
+use crate::resp::{PopQuery, RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery};
 use crate::watch::WatchFilter;
 use ringlane_types::ValueType;
 use ringlane_types::call::{self, Arguments, Function};
@@ -60,6 +60,7 @@ impl<'b> Invocation<'b, '_> {
                 patterns.into_iter().try_for_each(|pattern| checked_pattern(pattern).map(drop))?;
                 self.ask(RespQuery::Config(patterns))
             }
+            Save | BgSave | LastSave => self.ask(read_save(self.command, self.arguments)?),
             SwapDb => {
                 let databases = self.swapped_databases()?;
                 self.ask(RespQuery::SwapDatabases(databases))
@@ -131,6 +132,17 @@ impl<'b> Invocation<'b, '_> {
         });
         first.zip(second).map(Into::into).ok_or("ERR DB index is out of range".into())
     }
+}
+
+/// SAVE, LASTSAVE, or BGSAVE with `[SCHEDULE]`.
+fn read_save(command: RespCommand, mut words: Arguments<'_>) -> Result<RespQuery<'_>, Refusal> {
+    Ok(RespQuery::Save(match (command, words.next(), words.next()) {
+        (RespCommand::Save, ..) => SaveQuery::Wait,
+        (RespCommand::LastSave, ..) => SaveQuery::Last,
+        (_, None, _) => SaveQuery::Begin,
+        (_, Some(word), None) if word.eq_ignore_ascii_case(b"SCHEDULE") => SaveQuery::Schedule,
+        _ => return Err(SYNTAX),
+    }))
 }
 
 /// `[count]`, of SLOWLOG GET.

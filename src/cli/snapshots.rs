@@ -1,0 +1,177 @@
+//! The settings of snapshots, and `ringlane snapshot`, which looks at their files without a node.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use ringlane::config::SnapshotConfig;
+use ringlane::server::snapshots::directory::{self, Generation};
+use ringlane_snapshot::{FORMAT_VERSION, SnapshotManifest};
+use ringlane_types::ValueType;
+use ringlane_types::time::Instant;
+
+use super::CliError;
+use super::settings::{Settings, take_given};
+
+/// The settings of snapshots, if they are taken.
+pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, CliError> {
+    let Some(directory) = &settings.snapshot_dir else {
+        let given = [
+            ("every", settings.snapshot_every.is_some()),
+            ("keep", settings.snapshot_keep.is_some()),
+            ("rate", settings.snapshot_rate.is_some()),
+            ("compression", settings.snapshot_compression.is_some()),
+            ("max-age", settings.snapshot_max_age.is_some()),
+            ("strict", settings.snapshot_strict == Some(true)),
+        ];
+        return match given.into_iter().find(|(_, is_given)| *is_given) {
+            Some((name, _)) => Err(CliError(format!(
+                "--snapshot-{name} has no effect alone: give --snapshot-dir too"
+            ))),
+            None => Ok(None),
+        };
+    };
+    let mut config = SnapshotConfig {
+        every: settings.snapshot_every.map(|every| every.0),
+        age_max: settings.snapshot_max_age.map(|age| age.0),
+        is_strict: settings.snapshot_strict.unwrap_or(false),
+        ..SnapshotConfig::new(directory.clone())
+    };
+    take_given! { settings => config:
+        snapshot_keep => keep;
+        snapshot_rate => bytes_per_second;
+        snapshot_compression => compression;
+    }
+    Ok(Some(config))
+}
+
+/// What can be asked about snapshots. Each takes the directory of all, or that of one.
+#[derive(Debug, Subcommand)]
+pub(super) enum SnapshotCommand {
+    /// List snapshots by their manifests, the newest last.
+    Ls {
+        /// What was given as --snapshot-dir, or one snapshot in it.
+        directory: PathBuf,
+    },
+    /// Read snapshots to their last byte; exit code 1 if one is faulty.
+    Verify {
+        /// What was given as --snapshot-dir, or one snapshot in it.
+        directory: PathBuf,
+    },
+    /// Read the newest snapshot, and count its records by database and type.
+    Inspect {
+        /// What was given as --snapshot-dir, or one snapshot in it.
+        directory: PathBuf,
+    },
+}
+
+/// What a command prints.
+pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
+    match command {
+        SnapshotCommand::Ls { directory } => {
+            find(directory).map(|all| all.iter().map(list).collect())
+        }
+        SnapshotCommand::Verify { directory } => find(directory).and_then(|all| verify(&all)),
+        SnapshotCommand::Inspect { directory } => {
+            find(directory).and_then(|all| inspect(&all[all.len() - 1]))
+        }
+    }
+    .map_err(CliError)
+}
+
+/// The snapshots in or at `path`: at least one.
+fn find(path: &Path) -> Result<Vec<Generation>, String> {
+    let mut found = directory::generations(path)?;
+    if found.is_empty() {
+        found.extend(Generation::at(path.to_owned()));
+    }
+    if found.is_empty() {
+        return Err(format!(
+            "there is no snapshot in {}: name what a node has as --snapshot-dir",
+            path.display()
+        ));
+    }
+    Ok(found)
+}
+
+fn list(generation: &Generation) -> String {
+    generation.manifest().map_or_else(|fault| fault + "\n", |manifest| line(generation, &manifest))
+}
+
+fn line(generation: &Generation, manifest: &SnapshotManifest) -> String {
+    format!(
+        "{}  {}  {} items  {} bytes  {}\n",
+        generation.path.display(),
+        date(manifest.ended),
+        manifest.total(|file| file.summary.items),
+        manifest.total(|file| file.bytes),
+        if manifest.is_final { "at shutdown" } else { "while serving" },
+    )
+}
+
+fn date(time: Instant) -> String {
+    let time = jiff::Timestamp::from_second(time.as_secs() as i64);
+    time.map_or_else(|_| "at an impossible time".into(), |time| time.to_string())
+}
+
+fn verify(all: &[Generation]) -> Result<String, String> {
+    let check = |generation: &Generation| {
+        let manifest = generation.manifest()?;
+        (0..manifest.files.len())
+            .try_for_each(|core| generation.read(&manifest, core, |_| true, |_, _| {}))?;
+        Ok(format!("{} is sound", generation.path.display()))
+    };
+    let outcomes: Vec<Result<String, String>> = all.iter().map(check).collect();
+    let is_sound = outcomes.iter().all(Result::is_ok);
+    let lines: Vec<_> = outcomes.into_iter().map(|it| it.unwrap_or_else(|fault| fault)).collect();
+    if is_sound { Ok(lines.join("\n") + "\n") } else { Err(lines.join("\nringlane: ")) }
+}
+
+fn inspect(generation: &Generation) -> Result<String, String> {
+    let manifest = generation.manifest()?;
+    let (mut kinds, mut deletions, mut void) = (BTreeMap::new(), 0, 0);
+    for (core, file) in manifest.files.iter().enumerate() {
+        generation.read(
+            &manifest,
+            core,
+            |_| true,
+            |number, record| {
+                let stored = record.key.database.index();
+                match record.item {
+                    _ if number < file.summary.flushed[stored] => void += 1,
+                    None => deletions += 1,
+                    Some(item) => {
+                        let kind = (
+                            manifest.files[0].summary.shown[stored].number(),
+                            item.value_type as u8,
+                        );
+                        let [items, expiring, bytes] = kinds.entry(kind).or_insert([0; 3]);
+                        *items += usize::from(item.is_last);
+                        *expiring += usize::from(item.is_last && !item.deadline.is_never());
+                        *bytes += record.content.len();
+                    }
+                }
+            },
+        )?;
+    }
+    let mut text = line(generation, &manifest);
+    let (release, begun, cores) = (&manifest.release, date(manifest.begun), manifest.files.len());
+    let _ = writeln!(
+        text,
+        "format {FORMAT_VERSION}, by ringlane {release} running since {}",
+        date(manifest.boot)
+    );
+    let _ = writeln!(
+        text,
+        "begun {begun}; cores: {cores}; memory in use: {} bytes",
+        manifest.total(|file| file.summary.memory_bytes)
+    );
+    let _ = writeln!(text, "while it was taken: {deletions} deletions, {void} records flushed");
+    let _ = writeln!(text, "database  type         items    with a TTL  bytes of values");
+    for ((database, kind), [items, expiring, bytes]) in kinds {
+        let name = ValueType::from_bits(kind).name();
+        let _ = writeln!(text, "{database:>8}  {name:<6}{items:>12}{expiring:>14}{bytes:>17}");
+    }
+    Ok(text)
+}

@@ -1,0 +1,72 @@
+//! `/snapshot`: GET tells of the node's snapshots; POST takes one, and does the same when it is on the disk.
+//!
+//! It is taken for a user who may SAVE; on a node without users, for clients on its own machine. Never for a web page.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::Admin;
+use super::login::Visitor;
+use super::reports::json_response;
+use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
+use ringlane_protocol::MemcachedCommand;
+use ringlane_protocol::resp::RespCommand;
+
+/// How often a request looks whether its snapshot has ended.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+impl Admin {
+    /// Answers a request for `/snapshot`.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn snapshot(
+        &self,
+        request: &HttpRequest<'_>,
+        visitor: &Visitor<'_>,
+    ) -> Result<HttpResponse, HttpResponse> {
+        if !matches!(request.method, Method::Get | Method::Head | Method::Post) {
+            let status = HttpStatus::MethodNotAllowed("GET, HEAD, POST");
+            return Err(HttpResponse::text(status, "a snapshot is taken by POST"));
+        }
+        let user = match request.method {
+            Method::Post => self.identify(request, visitor).await?,
+            _ => self.authorize(request, visitor, MemcachedCommand::Stats).await?,
+        };
+        let none = "this node takes no snapshots: start it with --snapshot-dir";
+        let snapshots = self.node.snapshots.as_ref();
+        let snapshots = snapshots.ok_or_else(|| HttpResponse::text(HttpStatus::Conflict, none))?;
+        if request.method == Method::Post {
+            let refuse = |why| Err(HttpResponse::text(HttpStatus::Forbidden, why));
+            match &user {
+                _ if request.has_origin => return refuse("commands are not taken from web pages"),
+                Some(user) => self.check_right(user, &RespCommand::Save.spec().command)?,
+                None if visitor.is_local => {}
+                None => {
+                    return refuse(
+                        "without users, commands are taken from the node's own machine only",
+                    );
+                }
+            }
+            let ticket = snapshots.request();
+            while snapshots.outcome(ticket).is_none() {
+                glommio::timer::sleep(LOOK_EVERY).await;
+            }
+            if let Some(Err(why)) = snapshots.outcome(ticket) {
+                return Err(HttpResponse::text(HttpStatus::Unavailable, &why));
+            }
+        }
+        let status = snapshots.status();
+        Ok(json_response(json!({
+            "loading_percent": status.loading_percent,
+            "loaded_items": status.loaded.items,
+            "saving": status.saving_since.is_some(),
+            "saves": status.saves,
+            "saved_at_ms": status.saved_at.map(|at| at.as_millis()),
+            "last_duration_ms": status.last_duration.map(|time| time.as_millis() as u64),
+            "last_bytes": status.last_bytes,
+            "failure": status.failure,
+        })))
+    }
+}

@@ -1,0 +1,64 @@
+//! SAVE, BGSAVE and LASTSAVE: another thread takes the snapshot. Only the client of SAVE waits for it, and is told
+//! the outcome at the next heartbeat.
+
+use std::mem;
+
+use super::plan::CommandPlan;
+use crate::server::core_state::CoreState;
+use crate::server::net_ring::Token;
+use crate::server::shared_snapshots::SaveTicket;
+use ringlane_protocol::resp::SaveQuery;
+use ringlane_types::data::DataWriter;
+
+impl CoreState {
+    pub(super) fn plan_save(&self, query: SaveQuery) -> CommandPlan {
+        let mut bytes = Vec::new();
+        let mut answer = DataWriter(&mut bytes);
+        match (query, &self.node.snapshots) {
+            (SaveQuery::Last, _) => {
+                // As in Redis, the start counts until there is one.
+                let saved_at = self.node.snapshot_status().and_then(|status| status.saved_at);
+                answer.integer(saved_at.map_or(self.node.boot.0 / 1000, |at| at.as_secs()) as i64);
+            }
+            (_, None) => {
+                answer.error("ERR this node takes no snapshots: start it with --snapshot-dir")
+            }
+            (SaveQuery::Wait, Some(snapshots)) => return CommandPlan::Save(snapshots.request()),
+            (SaveQuery::Begin, Some(snapshots)) if snapshots.is_busy() => {
+                answer.error("ERR Background save already in progress");
+            }
+            (SaveQuery::Begin | SaveQuery::Schedule, Some(snapshots)) => {
+                let is_busy = snapshots.is_busy();
+                snapshots.request();
+                answer.word(if is_busy {
+                    "Background saving scheduled"
+                } else {
+                    "Background saving started"
+                });
+            }
+        }
+        CommandPlan::Data(bytes)
+    }
+
+    /// Has a client wait for the end of a snapshot.
+    pub(super) fn await_save(&mut self, token: Token, sequence: u32, ticket: SaveTicket) {
+        self.connection_at(token.index).input.await_node();
+        self.node_commands.saves.push((token, sequence, ticket));
+    }
+
+    /// Answers those whose snapshot has ended, and forgets those who have left.
+    pub(in crate::server) fn answer_saves(&mut self) {
+        let mut saves = mem::take(&mut self.node_commands.saves);
+        saves.retain(|&(token, sequence, ticket)| {
+            let mut answer = Vec::new();
+            match self.node.snapshots.as_ref().and_then(|snapshots| snapshots.outcome(ticket)) {
+                None => return self.connection(token).is_some(),
+                Some(Ok(())) => DataWriter(&mut answer).word("OK"),
+                Some(Err(why)) => DataWriter(&mut answer).error(&format!("ERR {why}")),
+            }
+            self.answer_data(token, sequence, &answer);
+            false
+        });
+        self.node_commands.saves = saves;
+    }
+}

@@ -1,0 +1,149 @@
+//! Snapshots of a standalone node: loaded before it serves, taken while it does and when it has stopped.
+//!
+//! No core touches the disk. One thread, the keeper, decides when a snapshot is due, gives the cores their orders and
+//! writes the batches of records that they hand it; threads that read and route records feed them at the start.
+//! `directory` knows the files, `loading` and `saving` are the keeper's side, `core` is that of a core.
+//!
+//! Refused: a fork, which doubles the memory that is written to meanwhile and stops all cores for its page tables;
+//! writes through each core's own ring, which would put checksums and compression into its turns.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use std::vec::IntoIter;
+
+use super::node::Node;
+use super::prefault;
+use super::shared_snapshots::SharedSnapshots;
+use crate::config::{Config, SnapshotConfig};
+
+mod core;
+pub mod directory;
+mod loading;
+mod saving;
+
+pub(super) use self::core::CoreSnapshots;
+use self::core::Order;
+use directory::SnapshotDirectory;
+use saving::Unsaved;
+
+/// How soon the keeper notices that the node stops.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// The keeper of a node's snapshots. Cores wait for it before they serve, and before they end.
+pub(super) struct Keeper {
+    config: SnapshotConfig,
+    directory: SnapshotDirectory,
+    /// To each core.
+    orders: Vec<Sender<Order>>,
+    /// Has no messages: it ends when all cores have stopped serving.
+    serving: Receiver<()>,
+}
+
+impl Keeper {
+    /// The keeper of a node that takes snapshots, with its directory, and the part of each core.
+    ///
+    /// # Errors
+    /// A sentence that says why it cannot be used.
+    pub(super) fn open(config: &Config) -> Result<(Option<Self>, IntoIter<CoreSnapshots>), String> {
+        let cores = config.core_count();
+        let Some(config) = &config.snapshots else { return Ok(Default::default()) };
+        let directory = SnapshotDirectory::take(&config.directory)?;
+        let (serves, serving) = mpsc::channel();
+        let (orders, cores): (_, Vec<_>) =
+            (0..cores).map(|_| CoreSnapshots::new(serves.clone())).unzip();
+        Ok((Some(Self { config: config.clone(), directory, orders, serving }), cores.into_iter()))
+    }
+
+    /// Loads the newest snapshot that is sound and lets the cores serve. From then on a thread takes snapshots; it
+    /// ends with the last one, or the reason why there is none. `None` if the node was stopped before it served: then
+    /// its snapshots stay as they are.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start.
+    pub(super) fn start(
+        self,
+        node: Arc<Node>,
+        hash_seed: u64,
+    ) -> Result<Option<JoinHandle<Result<(), String>>>, String> {
+        self.load(&node, hash_seed)?;
+        if node.is_stopping() {
+            return Ok(None);
+        }
+        shared(&node).state().status.loading_percent = None;
+        let thread = std::thread::Builder::new().name("snapshots".into()).spawn(move || {
+            prefault::use_batch_scheduling();
+            self.order_all(&node, || Order::Serve);
+            self.keep(&node)
+        });
+        thread.map(Some).map_err(|error| format!("cannot start the thread for snapshots: {error}"))
+    }
+
+    fn keep(&self, node: &Node) -> Result<(), String> {
+        while self.await_occasion(node) {
+            if let Err(sentence) = self.attempt(node, false) {
+                log::error!("{sentence}");
+            }
+        }
+        let _ = self.serving.recv();
+        self.attempt(node, true)
+    }
+
+    /// Waits until a snapshot is due. False if the node stops.
+    fn await_occasion(&self, node: &Node) -> bool {
+        let (since, shared) = (Instant::now(), shared(node));
+        let mut state = shared.state();
+        while !node.is_stopping() {
+            if state.is_wanted || self.config.every.is_some_and(|every| since.elapsed() >= every) {
+                return true;
+            }
+            state =
+                shared.wanted.wait_timeout(state, LOOK_EVERY).expect("a panic ends the process").0;
+        }
+        false
+    }
+
+    /// Takes a snapshot, and tells those who wait for it. One that gives way to the last one is no failure.
+    fn attempt(&self, node: &Node, is_final: bool) -> Result<(), String> {
+        let mut state = shared(node).state();
+        (state.is_wanted, state.begun) = (false, state.begun + 1);
+        state.status.saving_since = Some(node.clock.now());
+        drop(state);
+        let outcome = self.save(node, is_final);
+        let mut state = shared(node).state();
+        state.status.saving_since = None;
+        match outcome {
+            Ok(manifest) => {
+                (state.ended, state.succeeded) = (state.begun, state.begun);
+                let (status, now) = (&mut state.status, node.clock.now());
+                (status.saves, status.failure) = (status.saves + 1, None);
+                (status.saved_at, status.last_duration) =
+                    (Some(now), Some(now.since(manifest.begun)));
+                status.last_bytes = manifest.total(|file| file.bytes);
+                Ok(())
+            }
+            Err(Unsaved::Overtaken) => Ok(()),
+            Err(Unsaved::Failed(why)) => {
+                let directory = self.config.directory.display();
+                let sentence = format!("no snapshot was saved in {directory}: {why}");
+                (state.ended, state.status.failure) = (state.begun, Some(sentence.clone()));
+                Err(sentence)
+            }
+        }
+    }
+
+    fn order(&self, node: &Node, core: usize, order: Order) {
+        // A core that is gone has ended the process.
+        let _ = self.orders[core].send(order);
+        node.doorbells[core].ring();
+    }
+
+    fn order_all(&self, node: &Node, order: impl Fn() -> Order) {
+        (0..self.orders.len()).for_each(|core| self.order(node, core, order()));
+    }
+}
+
+fn shared(node: &Node) -> &SharedSnapshots {
+    node.snapshots.as_ref().expect("it has a keeper")
+}

@@ -1,0 +1,213 @@
+//! A core's part in snapshots: it turns batches of records into items before it serves, and items into batches,
+//! a slice in each turn, as far as the keeper has room for them. While it serves it waits for nothing.
+
+use std::mem;
+use std::sync::mpsc::{self, Receiver, Sender};
+
+use crate::server::node::Node;
+use crate::server::prefault::Prefaulter;
+use crate::stats::persistence::LoadTally;
+use ringlane_engine::Engine;
+use ringlane_shard::LoadOutcome;
+use ringlane_snapshot::{CoreSummary, SavedRecords};
+use ringlane_types::time::Instant;
+
+/// Length from which on a batch is handed over.
+const BATCH_BYTES: usize = 256 << 10;
+/// Batches of a core that the keeper may have at a time.
+const BATCHES_AWAY: usize = 3;
+/// Bytes of deletions that may wait for the keeper. With more the snapshot is given up.
+const DELETION_BYTES_MAX: usize = 16 << 20;
+
+/// What the keeper tells a core.
+pub(super) enum Order {
+    /// Load these batches until their senders are gone, then report.
+    Load(Receiver<Vec<u8>>, Sender<LoadTally>, Box<LoadTerms>),
+    /// Drop what was loaded.
+    Forget,
+    /// Begin to serve.
+    Serve,
+    /// Begin a snapshot.
+    Save(Sender<Handover>),
+    /// This batch has been written, and can be filled again.
+    Written(Vec<u8>),
+    /// All cores have passed all keys: hand over the rest.
+    Close,
+    /// Give the snapshot up.
+    Abandon,
+}
+
+/// What a core has to know of a snapshot besides its records.
+pub(super) struct LoadTerms {
+    pub(super) first_core: CoreSummary,
+    /// Above the CAS tokens of all cores.
+    pub(super) next_version: u64,
+    /// When the records were chosen.
+    pub(super) chosen: Instant,
+}
+
+/// What a core hands the keeper during a snapshot.
+pub(super) enum Handover {
+    /// Records of this core.
+    Batch(usize, Vec<u8>),
+    /// It has passed all keys. Only deletions follow.
+    Walked,
+    /// Nothing follows from this core.
+    Closed(usize, Box<CoreSummary>),
+    /// It has had to drop deletions.
+    Overrun,
+}
+
+/// One core's end.
+pub(in crate::server) struct CoreSnapshots {
+    orders: Receiver<Order>,
+    /// Dropped when the core has stopped serving.
+    serves: Option<Sender<()>>,
+    save: Option<Save>,
+}
+
+/// A snapshot under way.
+struct Save {
+    keeper: Sender<Handover>,
+    batch: Vec<u8>,
+    /// Bytes of the deletions in it.
+    deletion_bytes: usize,
+    /// Empty ones.
+    spare: Vec<Vec<u8>>,
+    is_walked: bool,
+}
+
+impl CoreSnapshots {
+    /// A core's end, and the way of its orders.
+    pub(super) fn new(serves: Sender<()>) -> (Sender<Order>, Self) {
+        let (sender, orders) = mpsc::channel();
+        (sender, Self { orders, serves: Some(serves), save: None })
+    }
+
+    /// Loads what the keeper sends. False if the core is not to serve.
+    pub(in crate::server) fn load(
+        &self,
+        engine: &mut Engine,
+        node: &Node,
+        prefaulter: &mut Prefaulter,
+    ) -> bool {
+        for order in &self.orders {
+            match order {
+                Order::Load(batches, report, terms) => {
+                    let mut tally = LoadTally::default();
+                    for batch in batches {
+                        let now = node.clock.now();
+                        load_batch(engine, &batch, &mut tally, now);
+                        prefaulter.note_used(engine.shard.touched_bytes(), now);
+                    }
+                    tally.evicted = engine.shard.end_loading(terms.next_version, terms.chosen);
+                    tally.items = engine.shard.record_count();
+                    engine.load_flushes(&terms.first_core, terms.chosen);
+                    let _ = report.send(tally);
+                }
+                Order::Forget => engine.forget_loaded(),
+                Order::Serve => return true,
+                _ => unreachable!("nothing is saved before the node serves"),
+            }
+        }
+        false
+    }
+
+    /// Obeys the orders that have come. True if a snapshot is under way.
+    pub(in crate::server) fn take_orders(&mut self, engine: &mut Engine, now: Instant) -> bool {
+        while let Ok(order) = self.orders.try_recv() {
+            self.obey(order, engine, now);
+        }
+        self.save.is_some()
+    }
+
+    /// Takes part in the last snapshot, when the core has stopped serving.
+    pub(in crate::server) fn finish(mut self, engine: &mut Engine, node: &Node) {
+        self.serves = None;
+        while let Ok(order) = self.orders.recv() {
+            self.obey(order, engine, node.clock.now());
+            while self.advance(engine, node.clock.now()) {}
+        }
+    }
+
+    fn obey(&mut self, order: Order, engine: &mut Engine, now: Instant) {
+        match order {
+            Order::Save(keeper) => {
+                engine.shard.begin_save();
+                let (batch, spare) = (Vec::new(), vec![Vec::new(); BATCHES_AWAY]);
+                self.save =
+                    Some(Save { keeper, batch, deletion_bytes: 0, spare, is_walked: false });
+            }
+            Order::Written(batch) => {
+                if let Some(save) = &mut self.save {
+                    save.spare.push(batch);
+                }
+            }
+            Order::Close => {
+                self.note_deletions(engine, now);
+                let core = engine.config().core as usize;
+                if let Some((save, summary)) = self.save.take().zip(engine.end_save()) {
+                    let _ = save.keeper.send(Handover::Batch(core, save.batch));
+                    let _ = save.keeper.send(Handover::Closed(core, Box::new(summary)));
+                }
+            }
+            Order::Abandon => self.abandon(engine),
+            Order::Load(..) | Order::Forget | Order::Serve => unreachable!("it serves already"),
+        }
+    }
+
+    fn abandon(&mut self, engine: &mut Engine) {
+        self.save = None;
+        engine.end_save();
+    }
+
+    /// Adds the deletions of this turn, whether or not the keeper has room.
+    fn note_deletions(&mut self, engine: &mut Engine, now: Instant) {
+        let Some(save) = &mut self.save else { return };
+        let before = save.batch.len();
+        let noted = engine.shard.save_removals(&mut save.batch, now);
+        save.deletion_bytes += save.batch.len() - before;
+        if noted.is_err() || save.deletion_bytes > DELETION_BYTES_MAX {
+            let _ = save.keeper.send(Handover::Overrun);
+            self.abandon(engine);
+        }
+    }
+
+    /// Writes a slice, and hands over a batch that is full. True if there is more to do at once.
+    pub(in crate::server) fn advance(&mut self, engine: &mut Engine, now: Instant) -> bool {
+        self.note_deletions(engine, now);
+        let Some(save) = &mut self.save else { return false };
+        if !save.is_walked && save.batch.len() < BATCH_BYTES {
+            save.is_walked = !engine.save_slice(&mut save.batch, now, self.serves.is_none());
+            if save.is_walked {
+                let _ = save.keeper.send(Handover::Walked);
+            }
+        }
+        if save.batch.len() >= BATCH_BYTES
+            && let Some(empty) = save.spare.pop()
+        {
+            let batch = mem::replace(&mut save.batch, empty);
+            save.deletion_bytes = 0;
+            let _ = save.keeper.send(Handover::Batch(engine.config().core as usize, batch));
+        }
+        !save.is_walked && save.batch.len() < BATCH_BYTES
+    }
+}
+
+/// Empties a batch that has been written, and gives back what it had beyond the usual.
+pub(super) fn emptied(mut batch: Vec<u8>) -> Vec<u8> {
+    batch.clear();
+    batch.shrink_to(2 * BATCH_BYTES);
+    batch
+}
+
+fn load_batch(engine: &mut Engine, batch: &[u8], tally: &mut LoadTally, now: Instant) {
+    for record in SavedRecords::new(batch) {
+        match engine.shard.load_record(&record.expect("its reader has written it"), now) {
+            LoadOutcome::Done => {}
+            LoadOutcome::Expired => tally.expired += 1,
+            LoadOutcome::NoRoom => tally.left_out += 1,
+        }
+    }
+    engine.shard.maintain(now, 1024);
+}

@@ -1,0 +1,209 @@
+//! The keeper loads a snapshot: some threads read its files and send each record to the core that owns its key now.
+//!
+//! Files are checked while they are loaded, since nobody is served before the end. If one is faulty, the cores drop
+//! all that they have got, and the snapshot before it is tried.
+
+use std::mem;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
+use std::time::{Duration, Instant};
+
+use super::core::{LoadTerms, Order};
+use super::directory::{self, Generation};
+use super::{Keeper, LOOK_EVERY, shared};
+use crate::server::node::Node;
+use crate::stats::persistence::LoadTally;
+use ringlane_snapshot::{LoadSelection, LoadVerdict, SavedRecord, SnapshotManifest};
+use ringlane_types::hash::core_of;
+use ringlane_types::key::Key;
+use ringlane_types::time::Instant as WallTime;
+
+/// Most files that are read at a time.
+const READERS_MAX: usize = 8;
+/// Bytes that a reader collects for a core, and how many such batches may wait there.
+const BATCH_BYTES: usize = 64 << 10;
+const BATCHES_WAITING: usize = 8;
+/// Time between two lines about the progress.
+const LOG_EVERY: Duration = Duration::from_secs(2);
+
+/// What the readers of a snapshot share.
+struct Reading<'a> {
+    node: &'a Node,
+    hash_seed: u64,
+    generation: &'a Generation,
+    manifest: &'a SnapshotManifest,
+    selection: LoadSelection<'a>,
+    next_file: AtomicUsize,
+    bytes_read: AtomicU64,
+    left_out: AtomicU64,
+    has_failed: AtomicBool,
+}
+
+impl Keeper {
+    /// Loads the newest snapshot that is sound, if there is one.
+    pub(super) fn load(&self, node: &Node, hash_seed: u64) -> Result<(), String> {
+        let generations = directory::generations(&self.config.directory)?;
+        for generation in generations.iter().rev() {
+            let refusal = match self.load_one(node, hash_seed, generation) {
+                Ok(()) => return Ok(()),
+                Err(_) if node.is_stopping() => return Ok(()),
+                Err(refusal) => refusal,
+            };
+            if self.config.is_strict {
+                return Err(format!(
+                    "{refusal}: remove that snapshot, or start without --snapshot-strict"
+                ));
+            }
+            log::warn!("{refusal}: nothing of that snapshot is served");
+            self.order_all(node, || Order::Forget);
+        }
+        let level = if generations.is_empty() { log::Level::Info } else { log::Level::Warn };
+        log::log!(
+            level,
+            "starting empty: {} has no snapshot to load",
+            self.config.directory.display()
+        );
+        Ok(())
+    }
+
+    fn load_one(&self, node: &Node, hash_seed: u64, generation: &Generation) -> Result<(), String> {
+        let (manifest, now, path) =
+            (generation.manifest()?, node.clock.now(), generation.path.display());
+        let age = now.since(manifest.begun);
+        if self.config.age_max.is_some_and(|most| age > most) {
+            return Err(format!("{path} is {} s old, more than --snapshot-max-age", age.as_secs()));
+        }
+        let (config, begun) = (&node.config, Instant::now());
+        let reading = Reading {
+            node,
+            hash_seed,
+            generation,
+            manifest: &manifest,
+            selection: LoadSelection::new(&manifest, config.memory_bytes, config.databases, now),
+            next_file: AtomicUsize::new(0),
+            bytes_read: AtomicU64::new(0),
+            left_out: AtomicU64::new(0),
+            has_failed: AtomicBool::new(false),
+        };
+        let tally = self.feed_cores(&reading, now)?;
+        let LoadTally { items, expired, left_out, evicted } = tally;
+        if self.config.is_strict && left_out > 0 {
+            return Err(format!(
+                "{left_out} items of {path} exceed --memory, --max-item-size or --databases"
+            ));
+        }
+        let left_out = left_out + evicted;
+        log::log!(
+            if left_out > 0 { log::Level::Warn } else { log::Level::Info },
+            "loaded {items} items in {:.2} s from {path}, which is {} s old; {expired} had expired, \
+             {left_out} did not fit",
+            begun.elapsed().as_secs_f64(),
+            age.as_secs(),
+        );
+        let status = &mut shared(node).state().status;
+        (status.loaded, status.saved_at) = (tally, Some(manifest.ended));
+        Ok(())
+    }
+
+    /// Has all files read and the cores load their records, and tells of the progress meanwhile.
+    fn feed_cores(&self, reading: &Reading<'_>, chosen: WallTime) -> Result<LoadTally, String> {
+        let files = &reading.manifest.files;
+        let next_version = files.iter().map(|file| file.summary.next_version).max().unwrap_or(0);
+        let (report, reports) = mpsc::channel();
+        let begin = |core| {
+            let (sender, batches) = mpsc::sync_channel(BATCHES_WAITING);
+            let terms = LoadTerms { first_core: files[0].summary.clone(), next_version, chosen };
+            self.order(reading.node, core, Order::Load(batches, report.clone(), Box::new(terms)));
+            sender
+        };
+        let cores: Vec<_> = (0..self.orders.len()).map(begin).collect();
+        drop(report);
+        std::thread::scope(|scope| {
+            let start = |cores: Vec<_>| {
+                let thread = std::thread::Builder::new().name("loading".into());
+                thread.spawn_scoped(scope, move || reading.read_files(&cores))
+            };
+            let readers: Vec<_> =
+                vec![cores; files.len().min(READERS_MAX)].into_iter().map(start).collect();
+            let (mut all, mut logged) = (LoadTally::default(), Instant::now());
+            loop {
+                match reports.recv_timeout(LOOK_EVERY) {
+                    Ok(LoadTally { items, expired, left_out, evicted }) => {
+                        (all.items, all.expired) = (all.items + items, all.expired + expired);
+                        (all.left_out, all.evicted) =
+                            (all.left_out + left_out, all.evicted + evicted);
+                    }
+                    Err(RecvTimeoutError::Timeout) => reading.tell_progress(&mut logged),
+                    Err(RecvTimeoutError::Disconnected) => break,
+                }
+            }
+            for reader in readers {
+                let reader = reader.map_err(|error| {
+                    format!("cannot start a thread to load a snapshot ({error})")
+                })?;
+                reader.join().expect("a panic ends the process")?;
+            }
+            Ok(LoadTally { left_out: all.left_out + reading.left_out.load(Relaxed), ..all })
+        })
+    }
+}
+
+impl Reading<'_> {
+    fn tell_progress(&self, logged: &mut Instant) {
+        let all = self.manifest.total(|file| file.bytes).max(1);
+        let percent = (self.bytes_read.load(Relaxed) * 100 / all).min(100) as u8;
+        shared(self.node).state().status.loading_percent = Some(percent);
+        if logged.elapsed() >= LOG_EVERY {
+            log::info!("loading {}: {percent} %", self.generation.path.display());
+            *logged = Instant::now();
+        }
+    }
+
+    /// Reads files until none is left, or another reader has found a fault.
+    fn read_files(&self, cores: &[SyncSender<Vec<u8>>]) -> Result<(), String> {
+        let mut batches = vec![Vec::new(); cores.len()];
+        loop {
+            let file = self.next_file.fetch_add(1, Relaxed);
+            if file >= self.manifest.files.len() {
+                break;
+            }
+            self.read_file(file, cores, &mut batches)
+                .inspect_err(|_| self.has_failed.store(true, Relaxed))?;
+        }
+        if self.node.is_stopping() {
+            return Err("the node stops".into());
+        }
+        cores.iter().zip(batches).for_each(|(core, batch)| _ = core.send(batch));
+        Ok(())
+    }
+
+    fn read_file(
+        &self,
+        file: usize,
+        cores: &[SyncSender<Vec<u8>>],
+        batches: &mut [Vec<u8>],
+    ) -> Result<(), String> {
+        let goes_on = |bytes| {
+            self.bytes_read.fetch_add(bytes, Relaxed);
+            !self.has_failed.load(Relaxed) && !self.node.is_stopping()
+        };
+        self.generation.read(self.manifest, file, goes_on, |number, mut record| {
+            match self.selection.judge(file, number, &record) {
+                LoadVerdict::Take(database) => record.key.database = database,
+                LoadVerdict::Void => return,
+                LoadVerdict::NoRoom(database) => {
+                    let is_item = record.item.is_some_and(|item| item.is_first);
+                    self.left_out.fetch_add(is_item.into(), Relaxed);
+                    // It may begin a collection anew, of which parts were taken.
+                    record = SavedRecord::deletion(Key { database, ..record.key });
+                }
+            }
+            let core = core_of(record.key.bytes, self.hash_seed, cores.len() as u32) as usize;
+            record.put(&mut batches[core]);
+            if batches[core].len() >= BATCH_BYTES {
+                let empty = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 8);
+                let _ = cores[core].send(mem::replace(&mut batches[core], empty));
+            }
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! The keeper takes a snapshot: it writes what the cores hand over, at a limited rate, and hands their batches back.
+//!
+//! Cores go on noting deletions until the last of them has passed all its keys, so that a key that is gone by then
+//! is gone from the snapshot, whichever core had it.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{Advice, fadvise};
+
+use super::core::{Handover, Order, emptied};
+use super::directory::{self, MANIFEST};
+use super::{Keeper, LOOK_EVERY};
+use crate::config::size::Size;
+use crate::server::node::Node;
+use crate::server::random_seed;
+use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest};
+use ringlane_types::time::Instant as WallTime;
+
+/// After so many bytes the kernel is told to write the files and forget them, so that they neither take the memory
+/// of items nor reach the disk all at once.
+const CACHED_BYTES: u64 = 8 << 20;
+/// How much of a delay is made up for by writing faster.
+const BURST: Duration = Duration::from_millis(20);
+
+/// Why there is no new snapshot.
+pub(super) enum Unsaved {
+    /// The node stops, and the last snapshot takes its place.
+    Overtaken,
+    /// For this reason.
+    Failed(String),
+}
+
+impl From<io::Error> for Unsaved {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl Keeper {
+    /// Takes a snapshot, and removes those that are no longer kept. A failure leaves everything as it was.
+    pub(super) fn save(&self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
+        let saved = self.write(node, is_final).and_then(|it| Ok((it, self.directory.commit()?)));
+        let (manifest, path) = saved.inspect_err(|_| {
+            self.order_all(node, || Order::Abandon);
+            let _ = self.directory.discard();
+        })?;
+        log::info!(
+            "saved {} items ({:.1} MiB) in {:.2} s to {}",
+            manifest.total(|file| file.summary.items),
+            manifest.total(|file| file.bytes) as f64 / f64::from(1 << 20),
+            node.clock.now().since(manifest.begun).as_secs_f64(),
+            path.display()
+        );
+        if let Err(error) = self.directory.prune(self.config.keep as usize) {
+            log::warn!(
+                "cannot remove old snapshots from {}: {error}",
+                self.config.directory.display()
+            );
+        }
+        Ok(manifest)
+    }
+
+    fn write(&self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
+        let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
+        let open = |core: usize| {
+            let file = directory::create(&path.join(directory::core_file(core)))?;
+            BatchWriter::new(file, id, core as u32, self.config.compression)
+        };
+        let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
+        let files = self.collect(node, &mut writers, is_final)?;
+        let manifest = SnapshotManifest {
+            id,
+            release: env!("CARGO_PKG_VERSION").into(),
+            boot: WallTime::from_millis(node.boot.0),
+            begun,
+            ended: node.clock.now(),
+            is_final,
+            files,
+        };
+        for writer in &writers {
+            writer.out().sync_all()?;
+            forget_cached(writer.out());
+        }
+        write_manifest(&path, &manifest)?;
+        Ok(manifest)
+    }
+
+    /// Writes the records of all cores, and their end markers.
+    fn collect(
+        &self,
+        node: &Node,
+        writers: &mut [BatchWriter<File>],
+        is_final: bool,
+    ) -> Result<Vec<CoreFile>, Unsaved> {
+        let (sender, handovers) = mpsc::channel();
+        self.order_all(node, || Order::Save(sender.clone()));
+        let mut files = vec![None; writers.len()];
+        let (mut walking, mut cached, mut due) = (writers.len(), 0, Instant::now());
+        while files.contains(&None) {
+            if !is_final && node.is_stopping() {
+                return Err(Unsaved::Overtaken);
+            }
+            if let Some(early) = due.checked_duration_since(Instant::now()).filter(|_| !is_final) {
+                std::thread::sleep(early.min(LOOK_EVERY));
+                continue;
+            }
+            match handovers.recv_timeout(LOOK_EVERY) {
+                Ok(Handover::Batch(core, batch)) => {
+                    let bytes = writers[core].write(&batch)?;
+                    self.order(node, core, Order::Written(emptied(batch)));
+                    let share = bytes as f64 / self.config.bytes_per_second as f64;
+                    due = due.max(Instant::now() - BURST) + Duration::from_secs_f64(share);
+                    cached += bytes;
+                    if cached >= CACHED_BYTES {
+                        writers.iter().map(BatchWriter::out).for_each(forget_cached);
+                        cached = 0;
+                    }
+                }
+                Ok(Handover::Walked) => {
+                    walking -= 1;
+                    if walking == 0 {
+                        self.order_all(node, || Order::Close);
+                    }
+                }
+                Ok(Handover::Closed(core, summary)) => {
+                    files[core] = Some(writers[core].finish(*summary)?)
+                }
+                Ok(Handover::Overrun) => {
+                    return Err(Unsaved::Failed(format!(
+                        "keys went faster than their deletions could be written; raise --snapshot-rate \
+                         from {}, or use a faster disk",
+                        Size(self.config.bytes_per_second)
+                    )));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(files.into_iter().flatten().collect())
+    }
+}
+
+fn write_manifest(snapshot: &Path, manifest: &SnapshotManifest) -> io::Result<()> {
+    let mut file = directory::create(&snapshot.join(MANIFEST))?;
+    io::Write::write_all(&mut file, &manifest.encode())?;
+    file.sync_all()
+}
+
+/// Has the kernel begin to write what it holds of a file, and drop what it has written. Only advice.
+fn forget_cached(file: &File) {
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
+}

@@ -1,0 +1,39 @@
+//! What a node tells of its snapshots.
+
+use std::time::Duration;
+
+use ringlane_types::time::Instant;
+
+/// The state of a node's snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotStatus {
+    /// While one is loaded: how much of it has been read.
+    pub loading_percent: Option<u8>,
+    /// What the start has found in the one that it loaded.
+    pub loaded: LoadTally,
+    /// While one is written: since when.
+    pub saving_since: Option<Instant>,
+    /// When the newest one that this process has written or loaded was complete.
+    pub saved_at: Option<Instant>,
+    /// How many this process has written.
+    pub saves: u64,
+    /// How long the last of them took.
+    pub last_duration: Option<Duration>,
+    /// Its bytes.
+    pub last_bytes: u64,
+    /// Why the last attempt has failed, if it has.
+    pub failure: Option<String>,
+}
+
+/// What has become of the items of a snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoadTally {
+    /// They are in memory.
+    pub items: u64,
+    /// Their deadline had passed.
+    pub expired: u64,
+    /// There was no room for them.
+    pub left_out: u64,
+    /// They have given way to others, by the policy of eviction.
+    pub evicted: u64,
+}
