@@ -1,6 +1,7 @@
 //! What a snapshot needs to know of transactions: which collections they are in the middle of changing, which
 //! databases have changed places, and which flushes are still to come.
 
+use super::decoded;
 use crate::Engine;
 use ringlane_shard::CollectionState;
 use ringlane_snapshot::CoreSummary;
@@ -12,14 +13,16 @@ impl Engine {
     /// If the core `has_stopped`, a collection that a command has left half changed is left out.
     pub fn save_slice(&mut self, out: &mut Vec<u8>, now: Instant, has_stopped: bool) -> bool {
         let transactions = &self.transactions;
-        let mut here = transactions.performing.iter().chain(&transactions.locking);
-        let is_any_unfinished = here.any(|transaction| transaction.unfinished.is_some());
-        self.shard.save_slice(out, now, |hash| {
-            match is_any_unfinished && transactions.locks.hold(hash) {
-                false => CollectionState::Whole,
-                true if has_stopped => CollectionState::Torn,
-                true => CollectionState::Changing,
-            }
+        let here = transactions.performing.iter().chain(&transactions.locking);
+        let unfinished = here.filter(|it| it.unfinished.is_some()).map(|it| {
+            let (message, _) = it.parts[it.due].requests.at(it.position).expect("it has begun");
+            decoded(message, &transactions.databases).hash
+        });
+        let changing: Vec<_> = unfinished.collect();
+        self.shard.save_slice(out, now, |hash| match changing.contains(&hash) {
+            false => CollectionState::Whole,
+            true if has_stopped => CollectionState::Torn,
+            true => CollectionState::Changing,
         })
     }
 
