@@ -2,6 +2,8 @@
 
 #[path = "support/authority.rs"]
 mod authority;
+#[path = "admin/dashboard.rs"]
+mod dashboard;
 #[path = "admin/latency.rs"]
 mod latency;
 mod live;

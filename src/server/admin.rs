@@ -241,7 +241,8 @@ impl Admin {
             Page::Flush => self.flush(request, visitor).await,
             Page::Stats(page) => {
                 user().await?;
-                self.with_snapshot(page.needs(), |snapshot| page.show(snapshot)).await
+                let aliases = aliases_of(request)?;
+                self.with_snapshot(page.needs(), |snapshot| page.show(snapshot, aliases)).await
             }
             Page::Json(page) => self.report(page, request, user().await?.as_deref()).await,
             Page::Survey(page) => self.survey(page, user().await?.as_deref()).await,
@@ -303,6 +304,7 @@ impl Admin {
             slow_log: &node.slow_log(),
             verbosity: node.verbosity(),
             flushed_at: node.flushed_at(),
+            boot: node.boot,
             certificate_expiry: node.certificate_expiry(),
             persistence: node.snapshot_status().as_ref(),
             cores: &cores,
@@ -393,15 +395,23 @@ impl StatsPage {
         }
     }
 
-    fn show(self, snapshot: &Snapshot<'_>) -> HttpResponse {
+    fn show(self, snapshot: &Snapshot<'_>, aliases: prometheus::Aliases) -> HttpResponse {
         let (content_type, body) = match self {
-            StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot)),
+            StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot, aliases)),
             StatsPage::Latency => return json_response(stats::latency::page(snapshot)),
             StatsPage::SlowLog => return json_response(stats::slow_log::page(snapshot)),
             StatsPage::Topic(topic) => (http::PLAIN_TEXT, stats::lines(topic, snapshot)),
         };
         HttpResponse { status: HttpStatus::Ok, content_type, body }
     }
+}
+
+/// The names of other exporters that a scraper asks for.
+fn aliases_of(request: &HttpRequest<'_>) -> Result<prometheus::Aliases, HttpResponse> {
+    let Some(list) = request.parameter("aliases") else { return Ok(Default::default()) };
+    let help = "aliases are memcached, redis, or both with a comma between them";
+    prometheus::Aliases::parse(&list)
+        .ok_or_else(|| HttpResponse::text(HttpStatus::BadRequest, help))
 }
 
 /// Receives until `input` begins with a whole head. `Ok(None)` if the client is gone or has no

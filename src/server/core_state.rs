@@ -115,6 +115,8 @@ pub(super) struct CoreState {
     is_behind: bool,
     /// Clients that wait for an element.
     waits: Waits,
+    /// Most bytes of items and index that a heartbeat has seen.
+    peak_bytes: u64,
     /// Clients that wait for replicas.
     replica_waits: ReplicaWaits,
     /// What clients are told of changes of the cluster.
@@ -192,6 +194,7 @@ impl CoreState {
             is_held_back: false,
             is_behind: false,
             waits: Waits::default(),
+            peak_bytes: 0,
             replica_waits: ReplicaWaits::default(),
             announcements: Announcements::default(),
             watching: Watching::default(),

@@ -80,6 +80,7 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
         os = std::env::consts::OS,
         arch_bits = usize::BITS,
         process_id = snapshot.process.pid,
+        run_id = super::slot_map::redis_id(&format!("run {}", snapshot.boot.0)),
         tcp_port = snapshot.config.port,
         server_time_usec = snapshot.now.as_millis() * 1000,
         uptime_in_seconds = uptime,
@@ -93,6 +94,7 @@ fn clients(snapshot: &Snapshot<'_>, text: &mut String) {
     lines! { text:
         connected_clients = snapshot.sum(|core| core.curr_connections),
         maxclients = snapshot.connections_max(),
+        blocked_clients = snapshot.sum(|core| core.blocked_clients),
         pubsub_clients = snapshot.sum(|core| core.subscribers),
         tracking_clients = snapshot.sum(|core| core.trackers),
     }
@@ -111,9 +113,12 @@ pub fn eviction_name(eviction: Eviction) -> &'static str {
 
 fn memory(snapshot: &Snapshot<'_>, text: &mut String) {
     let used = snapshot.sum(|core| core.gauges.item_bytes + core.gauges.index_bytes);
+    let peak = snapshot.sum(|core| core.peak_bytes).max(used);
     lines! { text:
         used_memory = used,
         used_memory_human = Human(used),
+        used_memory_peak = peak,
+        used_memory_peak_human = Human(peak),
         maxmemory = snapshot.memory_bytes(),
         maxmemory_human = Human(snapshot.memory_bytes()),
         maxmemory_policy = eviction_name(snapshot.config.eviction),
@@ -241,9 +246,11 @@ fn cluster(snapshot: &Snapshot<'_>, text: &mut String) {
 
 fn keyspace(snapshot: &Snapshot<'_>, text: &mut String) {
     for database in Database::all() {
-        let keys = snapshot.sum(|core| core.database_items[database.index()]);
-        if keys > 0 {
-            let _ = write!(text, "db{}:keys={keys}\r\n", database.number());
+        let super::DatabaseKeys { all, expiring } = snapshot.database_keys(database);
+        if all > 0 {
+            // Programs expect all three; as in Redis, an average of 0 means that it is not known.
+            let number = database.number();
+            let _ = write!(text, "db{number}:keys={all},expires={expiring},avg_ttl=0\r\n");
         }
     }
 }

@@ -133,6 +133,12 @@ pub struct CoreStats {
     pub recent: rates::RecentOutcomes,
     /// Live items of each of its databases.
     pub database_items: [u64; Database::COUNT_MAX],
+    /// Items with a deadline of each, including flushed ones whose memory is still to be reclaimed.
+    pub expiring_items: [u64; Database::COUNT_MAX],
+    /// Most bytes that its items and their index have had, as seen a few times a second.
+    pub peak_bytes: u64,
+    /// Connections that wait for an element or for replicas.
+    pub blocked_clients: u64,
     /// Its slab classes, at least those with pages.
     pub classes: Vec<ClassStats>,
     /// Open connections.
@@ -212,6 +218,8 @@ pub struct Snapshot<'a> {
     pub verbosity: u32,
     /// Time of the last flush_all, or zero: items written before it are invalid.
     pub flushed_at: Instant,
+    /// Tells this start of the node from others.
+    pub boot: ringlane_cluster::identity::Boot,
     /// When the first of the TLS certificates expires, in Unix seconds.
     pub certificate_expiry: Option<u64>,
     /// Its snapshots on disk, if it takes any.
@@ -226,7 +234,22 @@ pub struct Snapshot<'a> {
     pub redis_cluster: bool,
 }
 
+/// How many keys a database has.
+struct DatabaseKeys {
+    all: u64,
+    /// Those with a deadline.
+    expiring: u64,
+}
+
 impl Snapshot<'_> {
+    fn database_keys(&self, database: Database) -> DatabaseKeys {
+        let at = database.index();
+        DatabaseKeys {
+            all: self.sum(|core| core.database_items[at]),
+            expiring: self.sum(|core| core.expiring_items[at].min(core.database_items[at])),
+        }
+    }
+
     /// Current memory limit for items in bytes.
     fn memory_bytes(&self) -> u64 {
         self.knobs.memory_bytes.unwrap_or(self.config.memory_bytes)

@@ -14,15 +14,18 @@ use ringlane_shard::counters::Counters;
 use ringlane_shard::{ClassStats, Gauges};
 use ringlane_types::key::Database;
 
+mod aliases;
 mod cluster;
 mod latency;
 mod usage;
+
+pub use aliases::Aliases;
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Renders all families.
-pub fn render(snapshot: &Snapshot<'_>) -> String {
+pub fn render(snapshot: &Snapshot<'_>, aliases: Aliases) -> String {
     let mut page = Page { text: String::with_capacity(32 << 10) };
     node(snapshot, &mut page);
     totals(snapshot, &mut page);
@@ -32,6 +35,7 @@ pub fn render(snapshot: &Snapshot<'_>) -> String {
     per_core(snapshot, &mut page);
     per_class(snapshot, &mut page);
     cluster::render(snapshot, &mut page);
+    aliases::render(aliases, snapshot, &mut page);
     page.text
 }
 
@@ -143,7 +147,7 @@ fn totals(snapshot: &Snapshot<'_>, page: &mut Page) {
     gauges.each(|name, help, value| page.single(name, Kind::Gauge, help, value));
     page.family("database_items", Kind::Gauge, "Live items of the database.");
     for database in Database::all().take(snapshot.config.limits().databases.into()) {
-        let items = snapshot.sum(|core| core.database_items[database.index()]);
+        let items = snapshot.database_keys(database).all;
         let number = database.number();
         page.line(format_args!("ringlane_database_items{{database=\"{number}\"}} {items}"));
     }

@@ -74,6 +74,7 @@ pub(super) fn with_snapshot(
         },
     ];
     let snapshot = Snapshot {
+        boot: ringlane_cluster::identity::Boot(1),
         cluster: None,
         now: Instant::from_millis(1_700_000_000_000),
         process: &process,
@@ -248,7 +249,7 @@ fn prometheus_reads_sums_and_then_cores_and_classes_one_by_one() {
     with_snapshot(
         |cores| busy_cores(cores),
         |snapshot| {
-            let text = prometheus::render(snapshot);
+            let text = prometheus::render(snapshot, Default::default());
             for line in [
                 "# TYPE ringlane_get_hits_total counter",
                 "# HELP ringlane_get_hits_total Reads that found an item.",
@@ -308,7 +309,7 @@ fn with_cluster(look: impl FnOnce(&Snapshot<'_>)) {
 #[test]
 fn a_node_in_a_cluster_shows_prometheus_its_members() {
     with_cluster(|snapshot| {
-        let text = prometheus::render(snapshot);
+        let text = prometheus::render(snapshot, Default::default());
         for line in [
             "ringlane_cluster_epoch 3",
             "ringlane_cluster_members{state=\"alive\"} 1",
@@ -329,7 +330,7 @@ fn a_node_in_a_cluster_shows_prometheus_its_members() {
 #[test]
 fn prometheus_text_is_well_formed() {
     with_cluster(|snapshot| {
-        let text = prometheus::render(snapshot);
+        let text = prometheus::render(snapshot, Default::default());
         assert!(text.ends_with('\n'));
         let (mut families, mut series) = (HashSet::new(), HashSet::new());
         let (mut name, mut kind) = ("", "");

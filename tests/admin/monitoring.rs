@@ -1,20 +1,21 @@
-//! The alerts and the dashboard of `tuning/monitoring`, against the real `/metrics` and Prometheus' own tool.
+//! The alerts and the dashboard of `tuning/monitoring`, against the real `/metrics` and a real Prometheus.
 //!
-//! Without `promtool` its part is skipped aloud, except where the environment says `RINGLANE_CLIENTS=required`.
+//! Without `prometheus` and `promtool` their part is skipped aloud, except where the environment says `RINGLANE_CLIENTS=required`.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Node;
 use super::authority::Authority;
-use super::live::free_port;
+use super::live::resp::command;
+use super::live::{Client, free_port};
 
-fn folder() -> PathBuf {
+pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/monitoring")
 }
 
@@ -22,8 +23,8 @@ fn read(name: &str) -> String {
     fs::read_to_string(folder().join(name)).expect(name)
 }
 
-/// `/metrics` of a node that has every family: it is in a cluster, has a certificate and has answered an error.
-fn all_metrics() -> String {
+/// A node that has every family: it is in a cluster, has a certificate and has answered an error.
+fn full_node() -> Node {
     let authority = Authority::new();
     let (pem, tls_port) = (authority.issue("node"), free_port().to_string());
     let link = format!("127.0.0.1:{}", free_port());
@@ -31,21 +32,78 @@ fn all_metrics() -> String {
     let node = Node::start_with(&[&tls[..], &["--cluster-listen", &link]].concat());
     node.server.wait_for("a cluster", |_| node.metrics().contains_key("ringlane_cluster_epoch"));
     assert_eq!(node.server.connect().ask("nonsense"), "ERROR");
-    node.page("/metrics").1
+    node
+}
+
+/// Starts a program of Prometheus; `None` if it is missing and may be.
+fn start(command: &mut Command) -> Option<Child> {
+    let is_required = std::env::var("RINGLANE_CLIENTS").is_ok_and(|value| value == "required");
+    let name = command.get_program().display().to_string();
+    match command.spawn() {
+        Ok(child) => return Some(child),
+        Err(error) if is_required => panic!("{name} does not start: {error}"),
+        // Past the harness, which keeps to itself what a test that passes has printed.
+        Err(_) => writeln!(std::io::stderr(), "SKIPPED: no {name}").expect("stderr"),
+    }
+    None
+}
+
+/// A real Prometheus that scrapes a node and evaluates the rules; ended when dropped.
+struct Prometheus {
+    process: Child,
+    port: u16,
+    folder: PathBuf,
+}
+
+impl Prometheus {
+    fn scraping(node: &Node) -> Option<Self> {
+        let port = free_port();
+        let own = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("prometheus-{port}"));
+        fs::create_dir_all(&own).expect("a folder");
+        fs::copy(folder().join("rules.yml"), own.join("rules.yml")).expect("the rules");
+        let config = read("prometheus.yml").replace("15s", "500ms").replace("# params", "params");
+        fs::write(own.join("prometheus.yml"), config.replace("9150", &node.admin.to_string()))
+            .expect("the configuration");
+        let mut command = Command::new("prometheus");
+        command
+            .current_dir(&own)
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
+        command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stderr(Stdio::null());
+        Some(Self { process: start(&mut command)?, port, folder: own })
+    }
+
+    /// The data of an answer of its API; null while it starts.
+    fn ask(&self, path: &str) -> Value {
+        let Ok(socket) = std::net::TcpStream::connect(("127.0.0.1", self.port)) else {
+            return Value::Null;
+        };
+        let mut client = Client::new(socket);
+        // This version has no chunks.
+        client.send(format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n").as_bytes());
+        let answer = String::from_utf8(client.rest()).expect("text");
+        let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+        serde_json::from_str::<Value>(body).unwrap_or_default()["data"].take()
+    }
+
+    /// The value of the first series that a query finds.
+    fn value(&self, query: &str) -> Option<f64> {
+        let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        self.ask(&format!("query?query={encoded}"))["result"][0]["value"][1].as_str()?.parse().ok()
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = (self.process.kill(), self.process.wait(), fs::remove_dir_all(&self.folder));
+    }
 }
 
 /// Runs `promtool` in the folder and demands success.
 fn promtool(arguments: &[&str], input: &str) {
     let mut command = Command::new("promtool");
     command.args(arguments).current_dir(folder());
-    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let is_required = std::env::var("RINGLANE_CLIENTS").is_ok_and(|value| value == "required");
-    let mut child = match child {
-        Ok(child) => child,
-        Err(error) if is_required => panic!("promtool does not start: {error}"),
-        // Past the harness, which keeps to itself what a test that passes has printed.
-        Err(_) => return writeln!(std::io::stderr(), "SKIPPED: no promtool").expect("stderr"),
-    };
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let Some(mut child) = start(&mut command) else { return };
     child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads its input");
     let output = child.wait_with_output().expect("it ends");
     let said = [output.stdout, output.stderr].concat();
@@ -54,7 +112,7 @@ fn promtool(arguments: &[&str], input: &str) {
 
 #[test]
 fn the_server_has_every_metric_that_alerts_and_dashboard_name_and_prometheus_likes_them() {
-    let metrics = all_metrics();
+    let metrics = full_node().page("/metrics").1;
     let samples: BTreeSet<_> =
         metrics.lines().filter_map(|it| it.split(['{', ' ']).next()).collect();
     for file in ["rules.yml", "dashboard.json"] {
@@ -83,15 +141,56 @@ fn each_alert_fires_beyond_its_threshold_and_not_within_it() {
 }
 
 #[test]
-fn prometheus_understands_every_query_of_the_dashboard() {
-    let dashboard: Value = serde_json::from_str(&read("dashboard.json")).expect("JSON");
-    let panels = dashboard["panels"].as_array().expect("panels");
-    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().expect("queries"));
-    let rules = targets.enumerate().map(|(number, target)| {
-        let query = target["expr"].as_str().expect("a query").replace("$__rate_interval", "1m");
-        json!({ "record": format!("query_{number}"), "expr": query })
-    });
-    // JSON is YAML.
-    let file = json!({ "groups": [{ "name": "dashboard", "rules": rules.collect::<Vec<_>>() }] });
-    promtool(&["check", "rules", "/dev/stdin"], &file.to_string());
+fn a_real_prometheus_has_data_for_every_query_of_the_dashboard_and_sees_the_node_go_down() {
+    let node = full_node();
+    let Some(prometheus) = Prometheus::scraping(&node) else { return };
+    let mut client = node.server.connect();
+    for query in super::dashboard::queries() {
+        let query = query.replace("$__rate_interval", "1m").replace("$instance", ".+");
+        node.server.wait_for(&query, |_| {
+            let mut client = node.server.connect();
+            client.store("key", b"value");
+            client.fetch("key").and(prometheus.value(&query)).is_some_and(f64::is_finite)
+        });
+    }
+    assert_eq!(client.stats()["curr_items"], "1");
+    for query in ["memcached_current_items", "redis_db_keys{db=\"db0\"}"] {
+        node.server.wait_for(query, |_| prometheus.value(query) == Some(1.0));
+    }
+    let is_down = || prometheus.value("ALERTS{alertname=\"RinglaneNodeDown\"}").is_some();
+    assert!(!is_down());
+    node.server.signal("STOP");
+    node.server.wait_for("an alert", |_| is_down());
+}
+
+#[test]
+fn the_names_of_the_exporters_are_there_for_those_who_ask() {
+    let node = Node::start();
+    let (mut text, mut redis) = (node.server.connect(), node.server.connect());
+    text.store("key", b"value");
+    assert!(text.fetch("key").is_some() && text.fetch("nothing").is_none());
+    for words in ["SELECT 3", "SET a 1 EX 100", "SET b 1 EX 100", "SET c 1", "SET b 2"] {
+        redis.send(&command(&words.split(' ').collect::<Vec<_>>()));
+        assert_eq!(redis.line(), "+OK");
+    }
+    let page = node.page("/metrics?aliases=memcached,redis").1;
+    for sample in [
+        "memcached_current_items 4",
+        "memcached_commands_total{command=\"get\",status=\"miss\"} 1",
+        "redis_keyspace_hits_total 1",
+        "redis_commands_total{cmd=\"set\"} 4",
+        "redis_db_keys{db=\"db3\"} 3",
+        "redis_db_keys_expiring{db=\"db3\"} 1",
+        "redis_db_keys_expiring{db=\"db0\"} 0",
+    ] {
+        assert!(page.lines().any(|line| line == sample), "{sample}");
+    }
+    let named = |line: &str| Some(line.strip_prefix("# TYPE ")?.split(' ').next()?.to_owned());
+    for alias in page.lines().filter_map(named).filter(|name| !name.starts_with("ringlane_")) {
+        assert!(page.contains(&format!("\n{alias}")), "{alias} has no sample");
+    }
+    promtool(&["check", "metrics"], &page);
+    assert!(!node.page("/metrics?aliases=redis").1.contains("\nmemcached_"));
+    assert!(!node.page("/metrics").1.contains("\nredis_"));
+    assert_eq!(node.page("/metrics?aliases=valkey").0, "HTTP/1.1 400 Bad Request");
 }

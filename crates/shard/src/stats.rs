@@ -192,6 +192,11 @@ impl Shard {
         std::array::from_fn(|_| databases.next().map_or(0, |one| self.flush.live_in(one)))
     }
 
+    /// Items with a deadline of each database, including flushed ones whose memory is still to be reclaimed.
+    pub fn expiring_items(&self) -> [u64; Database::COUNT_MAX] {
+        self.wheel.by_database()
+    }
+
     /// Figures of all slab classes, including those without pages.
     pub fn class_stats(&self, now: Instant) -> Vec<ClassStats> {
         (0..self.slab.classes.len() as u8).map(|class| self.stats_of(class, now)).collect()

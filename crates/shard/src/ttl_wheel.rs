@@ -18,6 +18,7 @@
 
 use super::deadline;
 use super::item;
+use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -38,6 +39,7 @@ pub(super) struct TtlWheel {
     /// All ticks before this one are done.
     tick: u64,
     linked: u64,
+    by_database: [u64; Database::COUNT_MAX],
 }
 
 impl TtlWheel {
@@ -47,6 +49,7 @@ impl TtlWheel {
             occupied: [[0; SLOTS / 64]; LEVELS],
             tick: 0,
             linked: 0,
+            by_database: [0; Database::COUNT_MAX],
         }
     }
 
@@ -55,11 +58,17 @@ impl TtlWheel {
         self.heads.fill(0);
         self.occupied = [[0; SLOTS / 64]; LEVELS];
         self.linked = 0;
+        self.by_database.fill(0);
     }
 
     /// Number of linked items.
     pub(super) fn len(&self) -> u64 {
         self.linked
+    }
+
+    /// Those of each database.
+    pub(super) fn by_database(&self) -> [u64; Database::COUNT_MAX] {
+        self.by_database
     }
 
     /// The deadline of an item whose TTL block holds `code`.
@@ -96,6 +105,7 @@ impl TtlWheel {
             self.occupied[slot / SLOTS][slot % SLOTS / 64] |= 1 << (slot % 64);
         }
         self.linked += 1;
+        self.by_database[database_of(memory, item)] += 1;
     }
 
     /// Unlinks `item` from its slot.
@@ -118,6 +128,7 @@ impl TtlWheel {
         item::set_previous(memory, item, 0);
         item::set_next(memory, item, 0);
         self.linked -= 1;
+        self.by_database[database_of(memory, item)] -= 1;
     }
 
     /// Replaces the item at `from` with its copy at `to`.
@@ -208,7 +219,7 @@ impl TtlWheel {
     /// Panics unless every list is well linked and no item waits beyond its deadline. Calls
     /// `visit` for every linked item.
     pub(super) fn check_invariants(&self, memory: &[u8], mut visit: impl FnMut(ItemRef)) {
-        let mut count = 0;
+        let mut counts = [0; Database::COUNT_MAX];
         for slot in 0..LEVELS * SLOTS {
             let bit = self.occupied[slot / SLOTS][slot % SLOTS / 64] >> (slot % 64) & 1;
             assert_eq!(bit == 1, self.heads[slot] != 0, "occupied bit of slot {slot}");
@@ -224,13 +235,18 @@ impl TtlWheel {
                     (self.tick >> (8 * level + 8) << 8 | (slot % SLOTS) as u64) << (8 * level);
                 assert!(slot_start <= due.max(self.tick), "slot {slot} is after the deadline");
                 visit(item);
-                count += 1;
+                counts[database_of(memory, item)] += 1;
                 previous = next;
                 next = item::next(memory, item);
             }
         }
-        assert_eq!(count, self.linked);
+        assert_eq!((counts.iter().sum::<u64>(), counts), (self.linked, self.by_database));
     }
+}
+
+#[inline]
+fn database_of(memory: &[u8], item: ItemRef) -> usize {
+    item::Head::read(memory, item).database(memory).index()
 }
 
 const fn digit(tick: u64, level: usize) -> usize {

@@ -50,6 +50,13 @@ pub(super) struct Waits {
     postponed: Vec<WaitMessage>,
 }
 
+impl Waits {
+    /// How many clients of this core wait.
+    pub(super) fn len(&self) -> usize {
+        self.clients.len()
+    }
+}
+
 /// A client of this core that waits.
 struct Waiting {
     token: Token,

@@ -568,6 +568,7 @@ fn with_snapshot(node: &Node, now: Instant, cores: &[CoreStats], look: impl FnOn
         slow_log: &node.slow_log(),
         verbosity: node.verbosity(),
         flushed_at: node.flushed_at(),
+        boot: node.boot,
         certificate_expiry: node.certificate_expiry(),
         persistence: node.snapshot_status().as_ref(),
         cores,

@@ -45,6 +45,13 @@ pub(super) struct ReplicaWaits {
     last: u32,
 }
 
+impl ReplicaWaits {
+    /// How many there are.
+    pub(super) fn len(&self) -> usize {
+        self.clients.len()
+    }
+}
+
 struct Waiting {
     token: Token,
     sequence: u32,

@@ -37,7 +37,10 @@ impl CoreState {
             gauges: shard.gauges(),
             types: shard.usage_by_type(),
             recent: self.history.recent(self.now.as_secs(), &self.engine.commands),
-            database_items: self.database_items(),
+            peak_bytes: self.peak_bytes,
+            database_items: self.by_known_numbers(shard.database_items()),
+            expiring_items: self.by_known_numbers(shard.expiring_items()),
+            blocked_clients: (self.waits.len() + self.replica_waits.len()) as u64,
             classes: shard.class_stats(self.now),
             curr_connections: u64::from(self.connections.count()),
             connection_bytes: connection_bytes as u64,
@@ -60,11 +63,12 @@ impl CoreState {
     /// Notes the counters from which windows are computed. Call it several times a second.
     pub(in crate::server) fn note_outcomes(&mut self) {
         self.history.note(self.now.as_secs(), &self.engine.commands);
+        let gauges = self.engine.shard.gauges();
+        self.peak_bytes = self.peak_bytes.max(gauges.item_bytes + gauges.index_bytes);
     }
 
-    /// Live items of each database, by the numbers that clients know.
-    fn database_items(&self) -> [u64; Database::COUNT_MAX] {
-        let items = self.engine.shard.database_items();
+    /// Counts of items of each database, by the numbers that clients know.
+    fn by_known_numbers(&self, items: [u64; Database::COUNT_MAX]) -> [u64; Database::COUNT_MAX] {
         let mut databases =
             Database::all().map(|database| self.engine.databases().stored(database));
         std::array::from_fn(|_| databases.next().map_or(0, |stored| items[stored.index()]))
