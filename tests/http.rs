@@ -1,5 +1,9 @@
 //! Items over HTTP against the real server: by hand, and by curl.
 
+#[path = "http/bodies.rs"]
+mod bodies;
+#[path = "http/description.rs"]
+mod description;
 mod live;
 
 use std::net::TcpStream;
@@ -122,4 +126,8 @@ fn curl_uploads_and_downloads() {
     std::fs::remove_file(file).expect("it was written");
     assert!(upload.status.success(), "{upload:?}");
     assert!(curl(&[]).expect("it has run before").stdout == value);
+    assert!(curl(&["-r", "1000000-"]).expect("as above").stdout == value[1_000_000..]);
+    let chunked = ["-XPUT", "-HTransfer-Encoding: chunked", "--json", r#"{"value": "a"}"#];
+    assert!(curl(&chunked).expect("as above").status.success());
+    assert_eq!(curl(&[]).expect("as above").stdout, b"a");
 }

@@ -285,14 +285,22 @@ fn check_answer(reply: &Reply<'_>, answer: &[u8]) {
                 }
             }
         }
-        ReplyForm::Http(_) => {
-            let head = answer.windows(4).position(|end| end == b"\r\n\r\n").expect("a whole head");
-            let (head, body) = answer.split_at(head + 4);
-            let length = format!("Content-Length: {}\r\n", body.len());
-            assert!(body.is_empty() || String::from_utf8_lossy(head).contains(&length));
-        }
+        ReplyForm::Http(_) => check_http_answer(answer),
         ReplyForm::Text(_) | ReplyForm::Meta(_) => {
             assert!(answer.is_empty() || answer.ends_with(b"\r\n"));
         }
+    }
+}
+
+/// An answer of HTTP is as long as it says, or a piece of that to a batch, with one result.
+fn check_http_answer(answer: &[u8]) {
+    let text = String::from_utf8_lossy(answer);
+    let result = text.lines().find(|line| line.starts_with("{\"key\":"));
+    if let Some(json) = result.or(text.lines().find(|line| line.starts_with('{'))) {
+        serde_json::from_str::<serde_json::Value>(json).expect("an object in one line");
+    }
+    if result.is_none() {
+        let (head, body) = text.split_once("\r\n\r\n").expect("a whole head");
+        assert!(body.is_empty() || head.ends_with(&format!("Content-Length: {}", body.len())));
     }
 }

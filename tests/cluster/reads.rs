@@ -154,6 +154,40 @@ fn all_reads_may_be_stale_where_the_node_is_told_so() {
 }
 
 #[test]
+fn a_batch_of_http_is_replicated_and_tells_of_each_operation() {
+    use crate::live::http::{ask, ask_json, batch};
+    use serde_json::json;
+    let flags = [&THREE_COPIES[..], &["--http-port", "8311"]].concat();
+    let Some(mut cluster) = Cluster::form(4, &flags) else { return };
+    let [mut one, mut other] = [0, 1].map(|node| {
+        let socket = std::net::TcpStream::connect((cluster.nodes[node].address().ip(), 8311));
+        Client::new(socket.expect("it listens"))
+    });
+    let value = |key: usize| format!("{key:02}").repeat(1 + key * 100);
+    let op = |op, key: usize| json!({ "op": op, "key": key.to_string() });
+    let set = |key: usize| json!({ "op": "set", "key": key.to_string(), "value": value(key) });
+    let written = batch(&mut one, &(0..40).map(set).collect::<Vec<_>>());
+    assert_eq!(ask(&mut other, "GET /cache/39", "Range: bytes=-3", b"").body, b"939");
+    let uses = (0..40).flat_map(|key| ["get", "delete", "get"].map(|it| op(it, key)));
+    for (key, told) in batch(&mut other, &uses.collect::<Vec<_>>()).chunks(3).enumerate() {
+        assert_eq!(
+            [&written[key]["nodesUpdated"], &told[0]["replicas"], &told[1]["nodesUpdated"]],
+            [2; 3]
+        );
+        assert!(told[0]["value"] == value(key) && told[0]["version"] == written[key]["version"]);
+        assert_eq!(told[2]["status"], 404);
+    }
+    cluster.nodes[3].kill();
+    cluster.wait_state(3, "dead");
+    let body = json!({ "operations": (0..40).map(set).collect::<Vec<_>>() });
+    let page = ask_json(&mut one, "POST /cache/batch?consistency=all", &body).json();
+    let results = page["results"].as_array().expect("a list");
+    let count = |field: &str, value: u16| results.iter().filter(|it| it[field] == value).count();
+    let (done, failed) = (count("nodesUpdated", 3), count("status", 503));
+    assert!(done > 0 && failed > 0 && done + failed == 40, "{page}");
+}
+
+#[test]
 fn a_request_of_http_chooses_its_consistency_and_hears_of_replicas() {
     let flags = [&THREE_COPIES[..], &["--http-port", "8310"]].concat();
     let Some(mut cluster) = Cluster::form(3, &flags) else { return };

@@ -50,6 +50,42 @@ fn every_request_needs_its_user_its_category_and_its_key() {
 }
 
 #[test]
+fn each_operation_of_a_batch_needs_its_own_right() {
+    use ringlane_protocol::MemcachedCommand::{Delete, Get, Set};
+    use serde_json::{Value, json};
+    let port = free_port();
+    let Some(_scene) = Scene::start(&["--http-port", &port.to_string()]) else { return };
+    let ask = |user: &str, operations: &[&Value]| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+        let body = json!({ "operations": operations }).to_string();
+        let request = format!(
+            "POST /cache/batch HTTP/1.1\r\nAuthorization: Bearer {user}:secret\r\nConnection: close\r\n\
+             Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n",
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).expect("it reads");
+        let answer = std::io::read_to_string(stream).expect("an answer and its end");
+        serde_json::from_str::<Value>(answer.split_once("\r\n\r\n").expect("a head").1)
+            .expect("JSON")
+    };
+    for command in [Get, Set, Delete] {
+        for (user, key, is_refused) in cases(command.spec()) {
+            let mut operation = json!({ "op": command.spec().name, "key": key });
+            if command == Set {
+                operation["value"] = "1".into();
+            }
+            let page = ask(user, &[&operation; 2]);
+            let told = [0, 1].map(|at| page["results"][at]["status"].as_u64().expect("a status"));
+            assert_eq!(told.map(|status| status == 403), [is_refused; 2], "{user}: {page}");
+        }
+    }
+    let set = |key| json!({ "op": "set", "key": key, "value": "1" });
+    let page = ask("shop", &[&set("other"), &set("own"), &set("other")]);
+    assert_eq!([0, 1, 2].map(|at| &page["results"][at]["status"]), [403, 200, 403]);
+    assert_eq!(ask("nobody", &[&set("a")])["status"], 401);
+}
+
+#[test]
 fn an_open_connection_keeps_no_password_alive_and_hears_of_quotas() {
     let port = free_port();
     let Some(scene) = Scene::start(&["--http-port", &port.to_string()]) else { return };

@@ -184,8 +184,7 @@ impl Engine {
                 if has_done_much || self.transactions.locks.hold(request.hash) {
                     return Awaited::Others;
                 }
-                let value_bytes = deferred.value_bytes;
-                let Some(allowance) = self.allow_here(&mut request, value_bytes, outbox) else {
+                let Some(allowance) = self.allow_here(&mut request, deferred, outbox) else {
                     return Awaited::Room;
                 };
                 let limited = allowance.is_limited();
@@ -258,15 +257,16 @@ impl Engine {
     fn allow_here(
         &self,
         request: &mut Request<'_>,
-        value_bytes: Option<u32>,
+        deferred: &Deferred,
         outbox: &mut impl Outbox,
     ) -> Option<Allowance> {
+        let value_bytes = deferred.value_bytes;
         let is_read = request.operation.allowance().is_some();
         let is_modest = value_bytes.is_some_and(|bytes| bytes <= COPIED_UNPINNED_BYTES_MAX);
         if is_read && !is_modest && !self.shard.may_pin() {
             return None;
         }
-        if !request.operation.returns_copy() {
+        if !request.operation.returns_copy() && !deferred.form().copies_value() {
             return Some(Allowance::FULL);
         }
         let bytes = value_bytes.unwrap_or_default().max(COPIED_BYTES_MAX);

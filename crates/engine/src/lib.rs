@@ -513,7 +513,7 @@ impl Engine {
                 && self.shard.may_pin()
                 && !reply.form.is_part()
                 // Long ones are copied only when there is room for them, as those of other cores.
-                && !request.operation.returns_copy()
+                && !(request.operation.returns_copy() || reply.form.copies_value())
             {
                 let answer = |response: &Response<'_>, commands: &mut CommandStats| {
                     if !matches!(response, Response::Hit(_)) {

@@ -270,8 +270,8 @@ impl CommandStats {
             Decoder::Compact(_) => {
                 (Some((COMPACT, answer[0])), (answer[2] != 0).then_some(MALFORMED))
             }
-            // `HTTP/1.1 4..`: a request that stands for no command.
-            Decoder::Http(_) => (None, (answer[9] == b'4').then_some(MALFORMED)),
+            // `HTTP/1.1 4..` or `5..`: a request that stands for no command.
+            Decoder::Http(_) => (None, (answer[9] >= b'4').then_some(MALFORMED)),
             // What strangers say is no command.
             Decoder::Login(_) => (None, answer.starts_with(MALFORMED).then_some(answer)),
             Decoder::Text(_) | Decoder::Undecided | Decoder::Known(_) => {

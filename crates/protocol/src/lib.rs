@@ -275,6 +275,12 @@ impl ReplyForm {
         }
     }
 
+    /// Whether the answer has its value in another form, so that it cannot be sent from the item.
+    #[inline]
+    pub fn copies_value(self) -> bool {
+        matches!(self, ReplyForm::Http(form) if form.copies_value())
+    }
+
     /// Whether it is for the first of them.
     pub(crate) fn is_first_part(self) -> bool {
         match self {

@@ -6,13 +6,21 @@
 
 use base64ct::{Base64, Encoding};
 
-use super::encode::refusal_bytes;
 use super::head::Head;
-use super::route::route;
-use super::{Framing, HttpForm, Persistence, Refusal};
+use super::route::{Routed, route};
+use super::{Framing, HttpForm, JSON, Persistence, Refusal, encode};
 use crate::{AdminCommand, Answer, Context, MemcachedCommand, Reply, ReplyForm, Step};
-use ringlane_types::request::{Body, Consistency, Operation};
+use ringlane_types::request::{Body, Consistency, Operation, Request};
 use ringlane_types::users::Credentials;
+
+mod bodies;
+
+use bodies::Unfinished;
+
+/// This interface in OpenAPI's terms. `tests/http/description.rs` compares it with what a server does.
+const DESCRIPTION: &[u8] = include_bytes!("openapi.json");
+/// Most characters that are told of what is wrong with JSON, which may quote it.
+const COMPLAINT_CHARS_MAX: usize = 300;
 
 const UNAUTHORIZED: Refusal = Refusal::new(
     "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"ringlane\", charset=\"UTF-8\"",
@@ -30,6 +38,7 @@ pub struct HttpDecoder {
     before: Stage,
     /// `None` where nobody has to log in.
     guard: Option<Box<Guard>>,
+    unfinished: Option<Box<Unfinished>>,
 }
 
 /// How far the request at the start of the input has come.
@@ -101,7 +110,7 @@ impl HttpDecoder {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.stage == Stage::Ended
+        self.stage == Stage::Ended && self.unfinished.is_none()
     }
 
     pub(crate) fn take_back(&mut self) {
@@ -111,7 +120,11 @@ impl HttpDecoder {
     /// Takes the next step from `input`.
     #[inline(never)]
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
-        if self.has_ended() {
+        if self.unfinished.is_some()
+            && let Some(step) = self.go_on(input, context)
+        {
+            return step;
+        } else if self.has_ended() {
             return Step::Close;
         }
         self.before = self.stage;
@@ -142,7 +155,7 @@ impl HttpDecoder {
         };
         (guard.offered, self.stage) = (hash, Stage::LoggingIn);
         let (command, consistency) = (MemcachedCommand::Noop, Consistency::Configured);
-        let form = HttpForm { command, consistency, replicas: 0, framing: head.framing };
+        let form = HttpForm::new(command, consistency, head.framing, context.limits);
         Some(Step::Admin {
             consumed: 0,
             command: AdminCommand::LogIn { credentials, client_name: None },
@@ -151,27 +164,27 @@ impl HttpDecoder {
     }
 
     fn request<'b>(&mut self, head: &Head<'b>, body: &'b [u8], context: &Context<'b>) -> Step<'b> {
-        let (mut request, mut reply) = match route(head, context) {
-            Ok(routed) => routed,
+        let (mut request, reply) = match route(head, context) {
+            Ok(Routed::Item(request, reply)) => (request, reply),
+            Ok(Routed::Batch(consistency)) => {
+                return self.begin_batch(consistency, head, body, context);
+            }
+            Ok(Routed::Description) => return self.send_json(head, DESCRIPTION, context),
             Err(refusal) => return self.refuse(head, refusal, context),
         };
-        let (mut consumed, mut framing, mut skip) = (head.bytes, head.framing, 0);
+        let mut consumed = head.bytes;
         if let Operation::Store(store) = &mut request.operation {
-            if !context.limits.item_fits(request.key.len(), 0, head.body_bytes) {
-                store.value = Body::Refused(head.body_bytes);
-                (framing, skip) = head.without_body();
-                if let ReplyForm::Http(form) = &mut reply.form {
-                    form.framing = framing;
-                }
-            } else if head.expects_continue && self.stage != Stage::Continued {
-                self.stage = Stage::Continued;
-                let answer = Answer::Bytes(b"HTTP/1.1 100 Continue\r\n\r\n");
-                return Step::Answer { consumed: 0, answer, skip: 0 };
+            if head.has_json || head.is_chunked {
+                return self.store_whole((request, reply), head, body, context);
+            } else if !context.limits.item_fits(request.key.len(), 0, head.body_bytes) {
+                return self.refuse_value((request, reply), head, head.body_bytes);
+            } else if let Some(step) = self.invite_body(head) {
+                return step;
             } else if let Some(value) = body.get(..head.body_bytes as usize) {
                 store.value = Body::Bytes(value);
                 consumed += value.len();
             } else if head.body_bytes >= context.limits.body_bytes_streamed.into() {
-                self.end_request(framing);
+                self.end_request(head.framing);
                 let value_bytes = head.body_bytes as u32;
                 return Step::StoreHeader {
                     consumed,
@@ -184,32 +197,91 @@ impl HttpDecoder {
                 return Step::Incomplete;
             }
         }
-        self.end_request(framing);
-        Step::Request { consumed, request, reply, skip }
+        self.end_request(head.framing);
+        Step::Request { consumed, request, reply, skip: 0 }
+    }
+
+    /// The step that asks for the body, if the client still waits for that.
+    fn invite_body<'b>(&mut self, head: &Head<'_>) -> Option<Step<'b>> {
+        self.is_awaited(head).then(|| {
+            self.stage = Stage::Continued;
+            let answer = Answer::Bytes(b"HTTP/1.1 100 Continue\r\n\r\n");
+            Step::Answer { consumed: 0, answer, skip: 0 }
+        })
+    }
+
+    /// Whether the client waits to be asked for the body.
+    fn is_awaited(&self, head: &Head<'_>) -> bool {
+        head.expects_continue && self.stage != Stage::Continued
+    }
+
+    /// The step of a store whose value of at least this many bytes is too long. It is still performed, to remove
+    /// the old value.
+    #[cold]
+    fn refuse_value<'b>(
+        &mut self,
+        (mut request, mut reply): (Request<'b>, Reply<'b>),
+        head: &Head<'_>,
+        value_bytes: u64,
+    ) -> Step<'b> {
+        let (framing, skip) = self.end_without_body(head);
+        if let (Operation::Store(store), ReplyForm::Http(form)) =
+            (&mut request.operation, &mut reply.form)
+        {
+            (store.value, form.framing) = (Body::Refused(value_bytes), framing);
+        }
+        Step::Request { consumed: head.bytes, request, reply, skip }
     }
 
     #[cold]
     fn refuse<'b>(&mut self, head: &Head<'_>, refusal: Refusal, context: &Context<'b>) -> Step<'b> {
-        let (framing, skip) = head.without_body();
-        self.end_request(framing);
-        let answer = Answer::Bytes(refusal_bytes(refusal, framing, context.scratch));
+        let Refusal { status, sentence } = refusal;
+        self.answer(head, context, |framing, out| encode::refuse(status, sentence, framing, out))
+    }
+
+    /// Refuses a request for its body of JSON.
+    fn refuse_json<'b>(&mut self, head: &Head<'_>, why: &str, context: &Context<'b>) -> Step<'b> {
+        let why: String = why.chars().take(COMPLAINT_CHARS_MAX).collect();
+        self.answer(head, context, |framing, out| {
+            encode::refuse(Refusal::BAD_REQUEST, &why, framing, out)
+        })
+    }
+
+    #[cold]
+    fn send_json<'b>(&mut self, head: &Head<'_>, body: &[u8], context: &Context<'b>) -> Step<'b> {
+        self.answer(head, context, |framing, out| encode::page("200 OK", JSON, body, framing, out))
+    }
+
+    /// The step of a request that needs no item.
+    fn answer<'b>(
+        &mut self,
+        head: &Head<'_>,
+        context: &Context<'b>,
+        write: impl FnOnce(Framing, &mut Vec<u8>),
+    ) -> Step<'b> {
+        let ((framing, skip), mut bytes) = (self.end_without_body(head), Vec::new());
+        write(framing, &mut bytes);
+        let answer = Answer::Bytes(context.scratch.alloc_slice_copy(&bytes));
         Step::Answer { consumed: head.bytes.max(1), answer, skip }
+    }
+
+    /// Ends a request whose body is not wanted. Returns how it is answered, and the bytes to drop. A client that
+    /// waits to be asked for its body may send it or not, so nothing behind it could be understood.
+    fn end_without_body(&mut self, head: &Head<'_>) -> (Framing, u64) {
+        let is_in_doubt = self.is_awaited(head) && head.has_body();
+        let (framing, skip) = match is_in_doubt {
+            true => (Framing { persistence: Persistence::Close, ..head.framing }, 0),
+            false => (head.framing, head.body_bytes),
+        };
+        let has_chunks = head.is_chunked && !is_in_doubt;
+        self.unfinished = has_chunks.then(|| Box::new(Unfinished::Dropped(Default::default())));
+        self.end_request(framing);
+        (framing, skip)
     }
 
     fn end_request(&mut self, framing: Framing) {
         let ends = framing.persistence == Persistence::Close;
         self.stage = if ends { Stage::Ended } else { Stage::New };
-    }
-}
-
-impl Head<'_> {
-    /// How a request is answered whose body is not wanted, and the bytes to drop. A client that waits to be asked
-    /// for its body may send it or not, so nothing behind it could be understood.
-    fn without_body(&self) -> (Framing, u64) {
-        match self.expects_continue && self.body_bytes > 0 {
-            true => (Framing { persistence: Persistence::Close, ..self.framing }, 0),
-            false => (self.framing, self.body_bytes),
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Whatever could make a proxy and this node disagree about the end of a request is refused, and ends the
 //! connection (RFC 9112, section 6.3).
 
-use super::{Framing, Persistence, Refusal};
+use super::{Framing, JSON, Persistence, RAW, Refusal};
 use crate::numbers::digits;
 
 /// Longest head in bytes.
@@ -16,8 +16,8 @@ const TOO_LARGE: Refusal = Refusal::new(
     "431 Request Header Fields Too Large",
     "the head of a request has at most 8 KiB and 64 fields",
 );
-const CHUNKED: Refusal =
-    Refusal::new("411 Length Required", "send a Content-Length instead of a Transfer-Encoding");
+const UNKNOWN_CODING: Refusal =
+    Refusal::new("501 Not Implemented", "the only Transfer-Encoding is chunked");
 
 /// A head that has arrived.
 #[derive(Debug, Default)]
@@ -28,7 +28,11 @@ pub(super) struct Head<'b> {
     /// The path, with a query if there is one.
     pub target: &'b [u8],
     pub framing: Framing,
+    /// The length of the body; 0 for one in chunks.
     pub body_bytes: u64,
+    pub is_chunked: bool,
+    /// Whether the body of a PUT or POST is said to be JSON.
+    pub has_json: bool,
     /// Whether the client waits for `100 Continue` before it sends the body.
     pub expects_continue: bool,
     /// Whether a web page sends it: browsers name its origin.
@@ -36,6 +40,8 @@ pub(super) struct Head<'b> {
     pub authorization: Option<&'b [u8]>,
     pub if_match: Option<&'b [u8]>,
     pub if_none_match: Option<&'b [u8]>,
+    pub range: Option<&'b [u8]>,
+    pub if_range: Option<&'b [u8]>,
     pub ttl: Option<&'b [u8]>,
 }
 
@@ -59,10 +65,10 @@ impl<'b> Head<'b> {
         let (method, target) = request.method.zip(request.path).ok_or(MALFORMED)?;
         let is_current = request.version == Some(1);
         let persistence = if is_current { Persistence::Open } else { Persistence::Close };
-        let framing = Framing { omits_body: method == "HEAD", persistence };
+        let framing = Framing { omits_body: method == "HEAD", is_json: false, persistence };
         let mut head =
             Self { bytes, method, target: target.as_bytes(), framing, ..Self::default() };
-        let (mut length, mut connection) = (None, None);
+        let (mut length, mut coding, mut media_type, mut connection) = (None, None, None, None);
         for &httparse::Header { name, value } in request.headers.iter() {
             let is = |known: &str| name.eq_ignore_ascii_case(known);
             let place = match () {
@@ -72,8 +78,12 @@ impl<'b> Head<'b> {
                 () if is("if-match") => &mut head.if_match,
                 () if is("if-none-match") => &mut head.if_none_match,
                 () if is("ringlane-ttl") => &mut head.ttl,
-                () if is("transfer-encoding") => return Err(CHUNKED),
+                () if is("transfer-encoding") => &mut coding,
+                () if is("content-type") => &mut media_type,
+                () if is("range") => &mut head.range,
+                () if is("if-range") => &mut head.if_range,
                 () => {
+                    head.framing.is_json |= is("accept") && prefers_json(value);
                     head.has_origin |= is("origin");
                     head.expects_continue |= is_current && is("expect");
                     continue;
@@ -84,6 +94,15 @@ impl<'b> Head<'b> {
             }
         }
         head.body_bytes = length.map_or(Some(0), digits).ok_or(MALFORMED)?;
+        head.is_chunked = match coding {
+            None => false,
+            Some(_) if length.is_some() || !is_current => return Err(MALFORMED),
+            Some(coding) if coding.eq_ignore_ascii_case(b"chunked") => true,
+            Some(_) => return Err(UNKNOWN_CODING),
+        };
+        head.has_json =
+            media_type.is_some_and(|it| names(it, JSON)) && matches!(method, "PUT" | "POST");
+        head.framing.is_json = (head.framing.is_json || head.has_json) && !head.framing.omits_body;
         let options = || connection.unwrap_or_default().split(|&byte| byte == b',');
         let has = |wanted: &[u8]| options().any(|it| it.trim_ascii().eq_ignore_ascii_case(wanted));
         if has(b"close") {
@@ -93,4 +112,38 @@ impl<'b> Head<'b> {
         }
         Ok(Some(head))
     }
+
+    /// Whether a body follows.
+    pub(super) fn has_body(&self) -> bool {
+        self.body_bytes > 0 || self.is_chunked
+    }
+}
+
+/// What stands before and behind the first `separator`.
+pub(super) fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
+    memchr::memchr(separator, bytes).map_or((bytes, &[]), |at| (&bytes[..at], &bytes[at + 1..]))
+}
+
+/// The CAS token that an entity tag stands for, if it is one of ours.
+pub(super) fn token(tag: &[u8]) -> Option<u64> {
+    let quoted = tag.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+    digits(quoted).filter(|token| *token != 0 && quoted.len() <= 20)
+}
+
+/// Whether a media type is this one, whatever its parameters.
+fn names(media_type: &[u8], wanted: &str) -> bool {
+    split(media_type, b';').0.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes())
+}
+
+/// Whether a field `Accept` names JSON, with more weight than it names raw values with. Wildcards name neither.
+fn prefers_json(accept: &[u8]) -> bool {
+    let weight = |wanted| -> Option<f32> {
+        let found = accept.split(|&byte| byte == b',').find(|it| names(it, wanted))?;
+        let mut parameters = found.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
+        match parameters.find_map(|it| it.strip_prefix(b"q=")) {
+            Some(weight) => std::str::from_utf8(weight).ok()?.parse().ok(),
+            None => Some(1.0),
+        }
+    };
+    accept.len() >= JSON.len() && weight(JSON).unwrap_or(0.0) > weight(RAW).unwrap_or(0.0)
 }

@@ -2,21 +2,33 @@
 //!
 //! A request stands for one of memcached's commands, as an opcode of the classic binary protocol does, so rights,
 //! statistics and replication need no rows of their own. `head` finds what a request says, `route` what that
-//! asks for, and `decode` follows a connection from one request to the next.
+//! asks for, and `decode` follows a connection from one request to the next. `openapi.json` describes all of it
+//! to programs.
 //! Refused: a server framework on another executor, from which every request would have to cross to a core.
 
-use crate::MemcachedCommand;
-use ringlane_types::request::Consistency;
+use crate::{Limits, MemcachedCommand};
+use ringlane_types::request::{Consistency, Hit, Marks};
 
+mod batch;
+mod chunked;
+mod conditions;
 mod decode;
 mod encode;
 mod head;
+mod json_answer;
+mod json_body;
+mod lines;
 mod route;
 #[cfg(test)]
 mod tests;
 
 pub use decode::HttpDecoder;
 pub(crate) use encode::{encode, encode_admin};
+
+/// Media type of JSON.
+const JSON: &str = "application/json";
+/// Media type of a value as it is.
+const RAW: &str = "application/octet-stream";
 
 /// Fixed part of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +39,40 @@ pub struct HttpForm {
     /// The replicas that this consistency takes.
     replicas: u8,
     framing: Framing,
+    /// Its place in a batch, if it is in one.
+    place: Option<Place>,
+}
+
+impl HttpForm {
+    #[inline]
+    fn new(
+        command: MemcachedCommand,
+        consistency: Consistency,
+        framing: Framing,
+        limits: &Limits,
+    ) -> Self {
+        let (reads, writes) = limits.quorums[consistency as usize];
+        let replicas = if command == MemcachedCommand::Get { reads } else { writes };
+        Self { command, consistency, replicas, framing, place: None }
+    }
+
+    /// Whether the answer has a value in another form than its item, from which it so cannot be sent.
+    #[inline]
+    pub fn copies_value(self) -> bool {
+        self.framing.is_json && self.command == MemcachedCommand::Get
+    }
+
+    /// The replicas that have agreed on an item.
+    fn replicas_of(self, hit: &Hit<'_>) -> u8 {
+        if hit.marks.has(Marks::UNCONFIRMED) { 1 } else { self.replicas }
+    }
+}
+
+/// Where an operation stands in its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Place {
+    is_first: bool,
+    is_last: bool,
 }
 
 /// What every answer depends on, even a refusal.
@@ -34,6 +80,7 @@ pub struct HttpForm {
 struct Framing {
     /// The method is HEAD.
     omits_body: bool,
+    is_json: bool,
     persistence: Persistence,
 }
 
@@ -57,11 +104,13 @@ struct Refusal {
 }
 
 impl Refusal {
+    const BAD_REQUEST: &str = "400 Bad Request";
+
     const fn new(status: &'static str, sentence: &'static str) -> Self {
         Self { status, sentence }
     }
 
     const fn bad_request(sentence: &'static str) -> Self {
-        Self::new("400 Bad Request", sentence)
+        Self::new(Self::BAD_REQUEST, sentence)
     }
 }

@@ -1,8 +1,9 @@
-//! What a request asks for: its method, path, parameters and conditions as an operation on one key.
+//! What a request asks for: its method, path, parameters and conditions as an operation on one key, mostly.
 
 use bumpalo::Bump;
 
-use super::head::Head;
+use super::conditions;
+use super::head::{Head, split, token};
 use super::{HttpForm, Refusal};
 use crate::numbers::{digits, sign};
 use crate::{Context, MemcachedCommand, Reply, ReplyForm};
@@ -13,11 +14,15 @@ use ringlane_types::request::{
 use ringlane_types::time::Deadline;
 
 const NO_PAGE: Refusal =
-    Refusal::new("404 Not Found", "no such page: use /cache/KEY or /cache/KEY/incr");
+    Refusal::new("404 Not Found", "no such page: use /cache/KEY, or see /openapi.json");
 const NO_METHOD: Refusal = Refusal::new(
     "405 Method Not Allowed\r\nAllow: GET, HEAD, PUT, DELETE",
-    "use GET, HEAD, PUT or DELETE, or POST with /cache/KEY/incr",
+    "use GET, HEAD, PUT or DELETE, or POST with /cache/KEY/incr and /cache/batch",
 );
+const NO_METHOD_NOR_POST: Refusal = Refusal {
+    status: "405 Method Not Allowed\r\nAllow: GET, HEAD, PUT, DELETE, POST",
+    ..NO_METHOD
+};
 const FROM_PAGE: Refusal = Refusal::new("403 Forbidden", "web pages may not use the cache");
 const BAD_CONDITION: Refusal = Refusal::bad_request(
     "If-Match takes one ETag, with PUT also *; If-None-Match one with GET and HEAD, * with PUT",
@@ -25,6 +30,18 @@ const BAD_CONDITION: Refusal = Refusal::bad_request(
 const BAD_TTL: Refusal =
     Refusal::bad_request("a TTL is whole seconds up to 4294967295, and goes with PUT or incr");
 const BAD_DELTA: Refusal = Refusal::bad_request("by is a whole number, and goes with incr");
+
+const BAD_BODY: Refusal = Refusal::bad_request("only PUT and a batch take a body");
+
+/// What a request asks for.
+pub(super) enum Routed<'b> {
+    /// An operation on one key. A store has no value yet.
+    Item(Request<'b>, Reply<'b>),
+    /// The operations in its body.
+    Batch(Consistency),
+    /// The description of this interface.
+    Description,
+}
 
 /// The parameters of a request.
 #[derive(Default)]
@@ -35,25 +52,24 @@ struct Parameters {
     delta: Option<(u64, bool)>,
 }
 
-/// The request that `head` stands for; a store has no value yet.
+/// What `head` asks for.
 ///
 /// # Errors
 /// The answer to one that asks for nothing known.
-pub(super) fn route<'b>(
-    head: &Head<'b>,
-    context: &Context<'b>,
-) -> Result<(Request<'b>, Reply<'b>), Refusal> {
+pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed<'b>, Refusal> {
     if head.has_origin {
         return Err(FROM_PAGE);
     }
     let (path, query) = split(without_host(head.target), b'?');
-    let key = path.strip_prefix(b"/cache/").ok_or(NO_PAGE)?;
+    let Some(key) = path.strip_prefix(b"/cache/") else { return page(path, head) };
     let parameters = Parameters::read(query, head, context)?;
     let (key, (command, operation)) = match head.method {
         "GET" | "HEAD" => (key, read(head)?),
         "PUT" => (key, store(head, &parameters)?),
         "DELETE" => (key, delete(head)?),
+        "POST" if key == b"batch" => return batch(head, &parameters),
         "POST" => (key.strip_suffix(b"/incr").ok_or(NO_METHOD)?, count(head, &parameters)?),
+        _ if key == b"batch" || key.ends_with(b"/incr") => return Err(NO_METHOD_NOR_POST),
         _ => return Err(NO_METHOD),
     };
     let key = Some(unescape(key, context.scratch)?).filter(|key| !key.is_empty()).ok_or(NO_PAGE)?;
@@ -63,17 +79,37 @@ pub(super) fn route<'b>(
         return Err(BAD_TTL);
     } else if parameters.delta.is_some() && !counts {
         return Err(BAD_DELTA);
-    } else if head.body_bytes > 0 && !stores {
-        return Err(Refusal::bad_request("only PUT takes a body"));
+    } else if head.has_body() && !stores {
+        return Err(BAD_BODY);
     }
-    let consistency = parameters.consistency;
-    let (reads, writes) = context.limits.quorums[consistency as usize];
-    let replicas = if command == MemcachedCommand::Get { reads } else { writes };
-    let form = ReplyForm::Http(HttpForm { command, consistency, replicas, framing: head.framing });
-    // Anything but one of our tags matches nothing.
-    let known = head.if_none_match.filter(|tag| *tag == b"*" || token(tag).is_ok());
+    let form = HttpForm::new(command, parameters.consistency, head.framing, context.limits);
+    let (form, tail) = (ReplyForm::Http(form), conditions::tail(head, context.scratch));
     let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
-    Ok((request, Reply { form, key: b"", tail: known.unwrap_or_default() }))
+    Ok(Routed::Item(request, Reply { form, key: b"", tail }))
+}
+
+/// What a path names that is no item's.
+#[cold]
+fn page<'b>(path: &[u8], head: &Head<'_>) -> Result<Routed<'b>, Refusal> {
+    match (path, head.method) {
+        (b"/openapi.json", "GET" | "HEAD") => Ok(Routed::Description),
+        (b"/openapi.json", _) => {
+            Err(Refusal::new("405 Method Not Allowed\r\nAllow: GET, HEAD", "use GET or HEAD"))
+        }
+        _ => Err(NO_PAGE),
+    }
+}
+
+fn batch<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Routed<'b>, Refusal> {
+    let has_condition = head.if_match.or(head.if_none_match).is_some();
+    if has_condition || parameters.deadline.is_some() || parameters.delta.is_some() {
+        let help = "a batch takes only consistency: a ttl or a version goes into its operation";
+        return Err(Refusal::bad_request(help));
+    } else if !head.has_json {
+        let help = "a batch has the Content-Type application/json";
+        return Err(Refusal::new("415 Unsupported Media Type", help));
+    }
+    Ok(Routed::Batch(parameters.consistency))
 }
 
 type Asked<'b> = (MemcachedCommand, Operation<'b>);
@@ -91,7 +127,9 @@ fn store<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refu
         (None, None) => (MemcachedCommand::Set, StoreMode::Set, None),
         (None, Some(b"*")) => (MemcachedCommand::Add, StoreMode::Add, None),
         (Some(b"*"), None) => (MemcachedCommand::Replace, StoreMode::Replace, None),
-        (Some(tag), None) => (MemcachedCommand::Cas, StoreMode::Set, Some(token(tag)?)),
+        (Some(tag), None) => {
+            (MemcachedCommand::Cas, StoreMode::Set, Some(token(tag).ok_or(BAD_CONDITION)?))
+        }
         _ => return Err(BAD_CONDITION),
     };
     let deadline = parameters.deadline.unwrap_or(Deadline::NEVER);
@@ -120,15 +158,8 @@ fn count<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refu
 fn compared(head: &Head<'_>) -> Result<Option<u64>, Refusal> {
     match head.if_none_match {
         Some(_) => Err(BAD_CONDITION),
-        None => head.if_match.map(token).transpose(),
+        None => head.if_match.map(|tag| token(tag).ok_or(BAD_CONDITION)).transpose(),
     }
-}
-
-/// The CAS token that an entity tag stands for.
-pub(super) fn token(tag: &[u8]) -> Result<u64, Refusal> {
-    let quoted = tag.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
-    let token = quoted.filter(|quoted| quoted.len() <= 20).and_then(digits);
-    token.filter(|token| *token != 0).ok_or(BAD_CONDITION)
 }
 
 impl Parameters {
@@ -165,11 +196,6 @@ fn without_host(target: &[u8]) -> &[u8] {
         return target;
     };
     &rest[memchr::memchr2(b'/', b'?', rest).unwrap_or(rest.len())..]
-}
-
-/// What stands before and behind the first `separator`.
-fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
-    memchr::memchr(separator, bytes).map_or((bytes, &[]), |at| (&bytes[..at], &bytes[at + 1..]))
 }
 
 /// Undoes percent-encoding. A stray `%` is refused, where libraries keep it: two spellings would name one key.

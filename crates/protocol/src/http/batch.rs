@@ -1,0 +1,167 @@
+//! `POST /cache/batch`: reads, stores and deletions in one request.
+//!
+//! The whole body is checked before anything is performed. Then each operation is a request like any other, with its
+//! own rights, core and replicas, whose answer is a piece of the one response. So a batch takes turns with other
+//! connections, and its values wait in their shards until the client has room for them.
+//! Refused: a transaction, which in a cluster would need all keys on the same nodes.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use serde::Deserialize;
+use serde::de::{Deserializer, Error, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+
+use super::json_body::{Content, Item, Seconds, object};
+use super::{Framing, HttpForm, Place};
+use crate::numbers::digits;
+use crate::{Context, MemcachedCommand, Reply, ReplyForm, Step};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::KEY_BYTES_MAX;
+use ringlane_types::request::{Consistency, Delete, Get, Operation, Request, Store};
+
+/// Most operations of a batch; a longer one is refused.
+const OPERATIONS_MAX: usize = 1000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BatchBody<'b> {
+    #[serde(borrow, deserialize_with = "few")]
+    operations: Vec<&'b RawValue>,
+}
+
+/// An operation as a client describes it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct Described<'b> {
+    op: String,
+    key: String,
+    #[serde(borrow)]
+    value: Option<&'b RawValue>,
+    value_base64: Option<String>,
+    ttl: Option<Seconds>,
+    version: Option<String>,
+}
+
+/// An operation that has been checked.
+#[derive(Debug)]
+struct Entry {
+    command: MemcachedCommand,
+    key: String,
+    content: Content,
+    compare: Option<u64>,
+}
+
+/// The operations of a batch that are still to be requested.
+#[derive(Debug)]
+pub(super) struct Batch {
+    entries: VecDeque<Entry>,
+    /// What is left of the request in the connection's input. It is consumed as the entries go, so that connection
+    /// memory is charged for about as much as they hold.
+    input_bytes: usize,
+    has_begun: bool,
+    consistency: Consistency,
+    framing: Framing,
+}
+
+impl Batch {
+    /// The batch in the `body` of a request that takes `input_bytes` in all.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub(super) fn read(
+        body: &[u8],
+        input_bytes: usize,
+        consistency: Consistency,
+        framing: Framing,
+    ) -> Result<Self, String> {
+        let entry = |(number, text): (usize, &&RawValue)| {
+            let entry = object(text.get().as_bytes()).and_then(Entry::of);
+            entry.map_err(|why| format!("operations[{number}]: {why}"))
+        };
+        let BatchBody { operations } = object(body)?;
+        let entries = operations.iter().enumerate().map(entry).collect::<Result<_, _>>()?;
+        Ok(Self { entries, input_bytes, has_begun: false, consistency, framing })
+    }
+
+    /// Whether no operation is left.
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The request for the next operation, of which there must be one.
+    pub(super) fn next<'b>(&mut self, context: &Context<'b>) -> Step<'b> {
+        let Entry { command, key, content, compare } = self.entries.pop_front().expect("one more");
+        let place = Place { is_first: !self.has_begun, is_last: self.is_empty() };
+        // Their JSON is longer, so some input is left for the last one.
+        let consumed =
+            if place.is_last { self.input_bytes } else { key.len() + content.value.len() };
+        (self.input_bytes, self.has_begun) = (self.input_bytes - consumed, true);
+        let operation = match command {
+            MemcachedCommand::Get => Operation::Get(Get::default()),
+            MemcachedCommand::Delete => Operation::Delete(Delete { compare, ..Delete::default() }),
+            _ => {
+                let refusal_removes = compare.is_none();
+                let mut store = Store { compare, refusal_removes, ..Store::set(b"") };
+                content.fill(&mut store, key.len(), context);
+                Operation::Store(store)
+            }
+        };
+        let key = &*context.scratch.alloc_slice_copy(key.as_bytes());
+        let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
+        let form = HttpForm::new(command, self.consistency, self.framing, context.limits);
+        let form = ReplyForm::Http(HttpForm { place: Some(place), ..form });
+        // A reply's own key has 255 bytes at most.
+        Step::Request { consumed, request, reply: Reply { form, key: b"", tail: key }, skip: 0 }
+    }
+}
+
+impl Entry {
+    fn of(described: Described<'_>) -> Result<Self, String> {
+        let Described { op, key, value, value_base64, ttl, version } = described;
+        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+            return Err(format!("a key has 1 to {KEY_BYTES_MAX} bytes"));
+        }
+        let token = |text: String| digits(text.as_bytes()).filter(|token| *token != 0);
+        let compare = version.map(|text| token(text).ok_or("no item has had this version"));
+        let compare = compare.transpose()?;
+        let is_bare = value.is_none() && value_base64.is_none() && ttl.is_none();
+        let content = || Content::of(Item { value, value_base64, ttl });
+        let (command, content) = match (&*op, compare) {
+            ("set", None) => (MemcachedCommand::Set, content()?),
+            ("set", Some(_)) => (MemcachedCommand::Cas, content()?),
+            ("get", None) if is_bare => (MemcachedCommand::Get, Content::default()),
+            ("delete", _) if is_bare => (MemcachedCommand::Delete, Content::default()),
+            ("get", _) => return Err("get takes only a key".into()),
+            ("delete", _) => return Err("delete takes only a key and a version".into()),
+            _ => return Err("op is get, set or delete".into()),
+        };
+        Ok(Self { command, key, content, compare })
+    }
+}
+
+/// Reads a list, and gives up as soon as it is too long.
+fn few<'b, D: Deserializer<'b>>(deserializer: D) -> Result<Vec<&'b RawValue>, D::Error> {
+    struct Few;
+
+    impl<'b> Visitor<'b> for Few {
+        type Value = Vec<&'b RawValue>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "a list of at most {OPERATIONS_MAX} operations")
+        }
+
+        fn visit_seq<A: SeqAccess<'b>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+            let mut texts = Vec::new();
+            while let Some(text) = list.next_element()? {
+                texts.push(text);
+                if texts.len() > OPERATIONS_MAX {
+                    return Err(A::Error::invalid_length(texts.len(), &self));
+                }
+            }
+            Ok(texts)
+        }
+    }
+
+    deserializer.deserialize_seq(Few)
+}

@@ -1,0 +1,134 @@
+//! Bodies in chunks (RFC 9112, section 7.1).
+//!
+//! An item's length must be known before it is stored, so such a body stays in the connection's input, which
+//! connection memory pays for, until its last chunk is there. Only the lines between the data are read, each once.
+//! Refused: httparse's reader of sizes, which lets a line end without CR and a size be empty. A proxy could see
+//! another end of the request there.
+
+use bumpalo::Bump;
+
+use super::Refusal;
+
+/// Most bytes of data in a body: they are copied in one go.
+pub(super) const CHUNKED_BYTES_MAX: u64 = 1 << 20;
+/// Most bytes of all its lines, which is enough for some thousand chunks.
+const LINES_BYTES_MAX: usize = 64 << 10;
+/// Longest line in bytes, with its end.
+const LINE_BYTES_MAX: usize = 1 << 10;
+
+const MALFORMED: Refusal = Refusal::bad_request("not a valid chunked body");
+const TOO_MANY: Refusal =
+    Refusal::bad_request("a body has at most 64 KiB besides its data: send longer chunks");
+
+/// Which line comes next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Expected {
+    #[default]
+    Size,
+    /// The empty one that ends a chunk's data.
+    DataEnd,
+    /// A field behind the last chunk, which is ignored, or the empty line that ends the body.
+    Trailer,
+}
+
+/// A line of a body.
+pub(super) struct Line {
+    /// Its length.
+    pub bytes: usize,
+    /// Length of the data that follows it.
+    pub data_bytes: u32,
+    /// What follows that; `None` if the body has ended.
+    pub next: Option<Expected>,
+}
+
+impl Expected {
+    /// The line at the start of `input`; `None` until it is complete.
+    ///
+    /// # Errors
+    /// The answer to an invalid one, behind which nothing can be understood.
+    pub(super) fn line(self, input: &[u8]) -> Result<Option<Line>, Refusal> {
+        let allowed = &input[..input.len().min(LINE_BYTES_MAX)];
+        let Some(end) = memchr::memchr(b'\n', allowed) else {
+            return if allowed.len() < LINE_BYTES_MAX { Ok(None) } else { Err(MALFORMED) };
+        };
+        let text = allowed[..end].strip_suffix(b"\r").filter(|text| !text.contains(&b'\r'));
+        let (data_bytes, next) = match (self, text.ok_or(MALFORMED)?) {
+            (Expected::Size, text) => match size(text).ok_or(MALFORMED)? {
+                0 => (0, Some(Expected::Trailer)),
+                bytes => (bytes, Some(Expected::DataEnd)),
+            },
+            (Expected::DataEnd, b"") => (0, Some(Expected::Size)),
+            (Expected::DataEnd, _) => return Err(MALFORMED),
+            (Expected::Trailer, b"") => (0, None),
+            (Expected::Trailer, _) => (0, Some(Expected::Trailer)),
+        };
+        Ok(Some(Line { bytes: end + 1, data_bytes, next }))
+    }
+}
+
+/// The size that a line begins with. Extensions behind it are ignored.
+fn size(line: &[u8]) -> Option<u32> {
+    let (digits, rest) = line.split_at(line.iter().take_while(|it| it.is_ascii_hexdigit()).count());
+    let is_valid = rest.is_empty() || rest.trim_ascii_start().starts_with(b";");
+    u32::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok().filter(|_| is_valid)
+}
+
+/// How far an arriving body has been read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Scan {
+    /// Where the next line begins, which may be beyond what has arrived.
+    at: usize,
+    /// Bytes of data that have been announced.
+    data_bytes: u64,
+    expected: Expected,
+}
+
+/// What has become of a body.
+pub(super) enum Arrival<'b> {
+    /// More is to come.
+    Incomplete,
+    /// It has at least this many bytes of data, which are too many.
+    TooLong(u64),
+    /// Its data, and the bytes of input that it takes.
+    Whole(&'b [u8], usize),
+}
+
+impl Scan {
+    /// Reads on in `body`, which is all that has arrived of one that may have `bytes_max` bytes of data.
+    ///
+    /// # Errors
+    /// The answer to an invalid one.
+    pub(super) fn advance<'b>(
+        &mut self,
+        body: &[u8],
+        bytes_max: u64,
+        scratch: &'b Bump,
+    ) -> Result<Arrival<'b>, Refusal> {
+        while let Some(line) = self.expected.line(body.get(self.at..).unwrap_or_default())? {
+            self.at += line.bytes + line.data_bytes as usize;
+            self.data_bytes += u64::from(line.data_bytes);
+            if self.data_bytes > bytes_max {
+                return Ok(Arrival::TooLong(self.data_bytes));
+            } else if self.at - self.data_bytes as usize > LINES_BYTES_MAX {
+                return Err(TOO_MANY);
+            }
+            let Some(next) = line.next else {
+                let data = scratch.alloc_slice_fill_copy(self.data_bytes as usize, 0);
+                join(body, data);
+                return Ok(Arrival::Whole(data, self.at));
+            };
+            self.expected = next;
+        }
+        Ok(Arrival::Incomplete)
+    }
+}
+
+/// Copies the chunks of a valid body to `data`, which is as long as they are.
+fn join(mut body: &[u8], mut data: &mut [u8]) {
+    while !data.is_empty() {
+        let line = Expected::Size.line(body).ok().flatten().expect("it has been read before");
+        let (chunk, rest) = body[line.bytes..].split_at(line.data_bytes as usize);
+        data.split_off_mut(..chunk.len()).expect("it has been counted").copy_from_slice(chunk);
+        body = &rest[b"\r\n".len()..];
+    }
+}

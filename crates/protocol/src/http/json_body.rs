@@ -1,0 +1,104 @@
+//! Bodies of JSON: an item that is stored, and what a batch has in common with it.
+//!
+//! A string is stored as its bytes, so that all protocols read the same. Any other value is stored as its text, and
+//! marked by its client flags, so that it comes back as what it was.
+
+use base64ct::{Base64, Encoding};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::Context;
+use ringlane_types::request::{Body, Store};
+use ringlane_types::time::Deadline;
+
+/// Longest body of JSON, and longest value in an answer of JSON, in bytes: each is read in one go.
+pub(super) const JSON_BYTES_MAX: u64 = 256 << 10;
+/// The client flags of a value that is a text of JSON. Libraries name their types by the lower 16 bits.
+pub(super) const JSON_FLAGS: u32 = 1 << 24;
+
+/// An item as a client describes it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Item<'b> {
+    #[serde(borrow)]
+    pub value: Option<&'b RawValue>,
+    pub value_base64: Option<String>,
+    pub ttl: Option<Seconds>,
+}
+
+/// A TTL. JSON has one kind of numbers, so `60.0` is as whole as `60`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "f64")]
+pub(super) struct Seconds(u32);
+
+impl TryFrom<f64> for Seconds {
+    type Error = &'static str;
+
+    fn try_from(number: f64) -> Result<Self, Self::Error> {
+        let is_whole = f64::from(number as u32) == number;
+        is_whole.then_some(Self(number as u32)).ok_or("a TTL is whole seconds up to 4294967295")
+    }
+}
+
+/// What is stored of an [`Item`].
+#[derive(Debug, Default)]
+pub(super) struct Content {
+    pub value: Vec<u8>,
+    flags: u32,
+    ttl: Option<Seconds>,
+}
+
+/// Reads an object.
+///
+/// # Errors
+/// What is wrong with it.
+pub(super) fn object<'b, T: Deserialize<'b>>(text: &'b [u8]) -> Result<T, String> {
+    // Serde would take the elements of a list for the fields.
+    if !text.trim_ascii_start().starts_with(b"{") {
+        return Err("not an object of JSON".into());
+    }
+    serde_json::from_slice(text).map_err(|error| error.to_string())
+}
+
+impl Content {
+    /// That of the body of a PUT.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub(super) fn read(body: &[u8]) -> Result<Self, String> {
+        let help = "send {\"value\": ...}, or another Content-Type to store the body as it is";
+        object(body).and_then(Self::of).map_err(|why| format!("{help}: {why}"))
+    }
+
+    /// That of an item.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub(super) fn of(item: Item<'_>) -> Result<Self, String> {
+        let (value, flags) = match (item.value.map(RawValue::get), item.value_base64) {
+            (Some(text), None) if text.starts_with('"') => {
+                let string = serde_json::from_str::<String>(text);
+                (string.map_err(|_| "the value is not valid Unicode")?.into_bytes(), 0)
+            }
+            (Some(text), None) => (text.into(), JSON_FLAGS),
+            (None, Some(text)) => {
+                (Base64::decode_vec(&text).map_err(|_| "valueBase64 is not valid Base64")?, 0)
+            }
+            _ => return Err("an item has either a value, which is not null, or valueBase64".into()),
+        };
+        Ok(Self { value, flags, ttl: item.ttl })
+    }
+
+    /// Puts it into the store of a key of this length.
+    pub(super) fn fill<'b>(&self, store: &mut Store<'b>, key_bytes: usize, context: &Context<'b>) {
+        let value_bytes = self.value.len() as u64;
+        store.flags = self.flags;
+        store.value = match context.limits.item_fits(key_bytes, self.flags, value_bytes) {
+            true => Body::Bytes(context.scratch.alloc_slice_copy(&self.value)),
+            false => Body::Refused(value_bytes),
+        };
+        if let Some(Seconds(seconds)) = self.ttl {
+            store.deadline = Deadline::from_ttl_millis(u64::from(seconds) * 1000, context.now);
+        }
+    }
+}
