@@ -30,7 +30,7 @@ pub enum NodeOperation {
     Top(top::TopArguments),
     /// Print statistics of a running node.
     Stats {
-        /// Such as settings, items, slabs, conns, cores, commands, latency or cluster
+        /// Such as settings, items, slabs, memory, prefixes, rates, conns, cores, commands, latency or cluster
         #[arg(default_value = "general")]
         topic: String,
         #[command(flatten)]

@@ -127,6 +127,8 @@ fn reports_are_the_same_through_both_ports_and_need_their_right() {
         let slow = way.json("slowlog");
         let set = slow.as_array().and_then(|all| all.iter().find(|entry| entry["key"] == "42"));
         assert!(set.is_some_and(|it| it["id"].is_u64() && it["command"] == "set"), "{slow}");
+        let big = &way.json("bigkeys")[0];
+        assert!(big["key"] == "42" && big["type"] == "string" && big["bytes"].is_u64(), "{big}");
         assert_eq!(way.text("hotkeys"), "no key is hot\n");
         let sample = way.json("top --every 100ms --count 1");
         assert_eq!(
@@ -198,6 +200,7 @@ fn settings_are_shown_and_changed() {
     assert_eq!(client.json("config set slowlog-max-len 7"), changed);
     assert_eq!(client.json("config get slowlog-max-len")[0]["value"], "7");
     assert!(admin.text("config get memory").contains("64MiB"));
+    assert_eq!(admin.json("config get port")[0]["live"], false);
     assert!(
         client.refused("config set slowlog-max-len 8 timeout").contains("timeout has no value")
     );

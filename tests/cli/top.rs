@@ -64,8 +64,9 @@ fn top_shows_each_view_outlives_its_node_and_gives_the_terminal_back() {
     tmux.expect("", &["2 items"]);
     tmux.expect("2", &["last 10s", "text set"]);
     tmux.expect("Tab", &["queued", "stats"]);
-    tmux.expect("4", &["chunk", "64.0 MiB"]);
+    tmux.expect("4", &["Of 64.0 MiB", "By type: string", "pages"]);
     tmux.expect("5", &["no key is hot"]);
+    tmux.expect("6", &["elements", "second"]);
     tmux.expect("7", &["client|list"]);
     tmux.expect("8", &["alive", "100.0%"]);
     drop(server);

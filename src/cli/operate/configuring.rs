@@ -1,4 +1,4 @@
-//! `ringlane config`: by the admin port's `/config`, or by Redis' CONFIG. Each has its own names for the settings.
+//! `ringlane config`: by the admin port's `/config`, or by Redis' CONFIG.
 
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use crate::cli::values::{complaint, printable};
 /// The subcommands of `ringlane config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigOperation {
-    /// Print settings; through a client port, those that Redis has, under its names
+    /// Print settings; through a client port, those that can change and those that Redis has
     Get {
         /// The settings [default: all]
         #[arg(value_name = "NAME")]
@@ -21,7 +21,7 @@ pub enum ConfigOperation {
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// Change settings until the node is restarted, all or none; through a client port, under Redis' names
+    /// Change settings until the node is restarted, all or none
     Set {
         /// Each name with its value, such as: memory 2GiB
         #[arg(value_name = "NAME VALUE", required = true, allow_negative_numbers = true)]
@@ -45,7 +45,7 @@ fn get(asker: &mut Asker<'_>, names: &[String]) -> Result<Table, CliError> {
         &[("setting", "name", Text), ("live", "live", Text), ("value", "value", Text)];
     const OF_REDIS: &[Column] = &[("setting", "name", Text), ("value", "value", Text)];
     let (columns, mut rows) = match asker.is_admin() {
-        true => (COLUMNS, reports::list(asker.page("GET", "/config", "")?, "settings")),
+        true => (COLUMNS, of_admin(asker)?),
         false => (OF_REDIS, of_redis(asker)?),
     };
     if let Some(unknown) = names.iter().find(|name| !rows.iter().any(|row| is_named(row, name))) {
@@ -61,6 +61,26 @@ fn get(asker: &mut Asker<'_>, names: &[String]) -> Result<Table, CliError> {
 fn is_named(setting: &Value, name: &str) -> bool {
     let flags = setting["flags"].as_array().map_or(&[][..], Vec::as_slice);
     setting["name"] == name || flags.contains(&format!("--{name}").into())
+}
+
+/// Those that can change come first, with the names and values that `set` takes. The lines of `ringlane check`
+/// follow, as far as they say more.
+fn of_admin(asker: &mut Asker<'_>) -> Result<Vec<Value>, CliError> {
+    let (mut live, mut fixed) = (Vec::new(), Vec::new());
+    for line in reports::list(asker.page("GET", "/config", "")?, "settings") {
+        let values = line["live_values"].as_object().cloned().unwrap_or_default();
+        let mut flags = line["flags"].as_array().cloned().unwrap_or_default();
+        flags.retain(|flag| values.keys().all(|name| *flag != format!("--{name}")));
+        if values.is_empty() || !flags.is_empty() {
+            fixed.push(json!({ "name": line["name"], "value": line["value"], "live": false, "flags": flags }));
+        }
+        live.extend(
+            values
+                .iter()
+                .map(|(name, value)| json!({ "name": name, "value": value, "live": true })),
+        );
+    }
+    Ok([live, fixed].concat())
 }
 
 fn of_redis(asker: &mut Asker<'_>) -> Result<Vec<Value>, CliError> {
@@ -86,8 +106,14 @@ fn set(asker: &mut Asker<'_>, words: &[String]) -> Result<Table, CliError> {
         let before = of_redis(asker)?;
         let command = ["CONFIG", "SET"].into_iter().chain(words.iter().map(String::as_str));
         asker.redis(&command.map(str::as_bytes).collect::<Vec<_>>())?;
-        let changed = before.into_iter().zip(of_redis(asker)?).filter(|(old, new)| old != new);
-        changed.map(|(old, new)| json!({ "name": new["name"], "old": old["value"], "new": new["value"] })).collect()
+        let after = of_redis(asker)?;
+        let change = |[name, _]: &[String; 2]| {
+            let name = name.to_ascii_lowercase();
+            let [old, new] = [&before, &after]
+                .map(|all| all.iter().find(|row| is_named(row, &name)).map(|row| &row["value"]));
+            (old != new).then(|| json!({ "name": name, "old": old, "new": new }))
+        };
+        pairs.iter().filter_map(change).collect()
     };
     Ok(Table { columns: COLUMNS, rows, when_empty: "nothing has changed" })
 }

@@ -84,9 +84,11 @@ fn head_line(screen: &Screen) -> Line<'static> {
 
 /// Draws the part of a table that is scrolled to, below its headings; returns which part that is.
 fn table(screen: &mut Screen, sheet: &Sheet, frame: &mut Frame<'_>, area: Rect) -> String {
-    let about_rows = sheet.about.len() as u16 + u16::from(!sheet.about.is_empty());
+    let sentences = sheet.about.iter().flat_map(|it| wrapped(&printable(it), area.width.into()));
+    let sentences: Vec<Line<'_>> =
+        sentences.take(usize::from(area.height) / 2).map(Line::raw).collect();
+    let about_rows = sentences.len() as u16 + u16::from(!sentences.is_empty());
     let [about, area] = Layout::vertical([Length(about_rows), Fill(1)]).areas(area);
-    let sentences: Vec<Line<'_>> = sheet.about.iter().map(|line| printable(line).into()).collect();
     frame.render_widget(Paragraph::new(sentences), about);
     let Some((headings, rows)) = sheet.lines.split_first() else { return String::new() };
     screen.page = usize::from(area.height).saturating_sub(1).max(1);
@@ -105,6 +107,20 @@ fn table(screen: &mut Screen, sheet: &Sheet, frame: &mut Frame<'_>, area: Rect) 
     } else {
         format!("{more}{}-{last} of {}", first + 1, rows.len())
     }
+}
+
+/// The lines of a sentence. A paragraph wraps too, but does not tell how much room it leaves.
+fn wrapped(sentence: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::<String>::new();
+    for word in sentence.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < width => {
+                line.extend([" ", word])
+            }
+            _ => lines.push(word.into()),
+        }
+    }
+    lines
 }
 
 fn overview(screen: &Screen, frame: &mut Frame<'_>, area: Rect) {

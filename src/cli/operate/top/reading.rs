@@ -73,7 +73,7 @@ fn sheet(asker: &mut Asker<'_>, tab: Tab) -> Result<Option<Sheet>, CliError> {
             reports::latency(asker)?,
         ),
         Tab::SlowLog => plain("Calls that took long, the latest first.", reports::slow_log(asker)?),
-        Tab::Memory => (memory(&Figures::ask(asker, "general")?), reports::classes(asker)?),
+        Tab::Memory => (memory(&Figures::ask(asker, "memory")?), reports::classes(asker)?),
         Tab::HotKeys => plain("What clients of this node ask for most.", reports::hot_keys(asker)?),
         Tab::BigKeys => plain(
             "The largest keys of each type when this view was chosen; 6 looks again.",
@@ -89,18 +89,25 @@ fn sheet(asker: &mut Asker<'_>, tab: Tab) -> Result<Option<Sheet>, CliError> {
     Ok(Some(Sheet { about, lines: table.lines() }))
 }
 
-fn memory(general: &Figures) -> Vec<String> {
-    let limit = general.number("limit_maxbytes");
-    let part = |name| {
-        format!("{} ({})", bytes(general.number(name)), percent(general.number(name) / limit))
-    };
-    let free = general.text("slab_global_page_pool");
-    vec![format!(
-        "Of {}: items {}, index {}, {free} free pages.",
-        bytes(limit),
-        part("bytes"),
-        part("hash_bytes")
-    )]
+fn memory(figures: &Figures) -> Vec<String> {
+    let [limit, items, slack, chunks, index, unassigned, resident, connections] =
+        ["limit", "item", "slack", "free_chunk", "index", "unassigned", "resident", "connection"]
+            .map(|name| bytes(figures.number(&format!("{name}_bytes"))));
+    let types = figures.rows("types:", Some("type"));
+    let types = types.iter().filter(|it| it["items"] != 0).filter_map(|it| {
+        Some(format!("{} {}", it["type"].as_str()?, bytes(it["bytes"].as_f64()?)))
+    });
+    let types = types.collect::<Vec<_>>().join(", ");
+    let mut lines = vec![
+        format!(
+            "Of {limit}: items {items}, slack in chunks {slack}, free chunks {chunks}, index {index}, unassigned {unassigned}."
+        ),
+        format!("The process has {resident} of RAM; connections hold {connections}."),
+    ];
+    lines.extend((!types.is_empty()).then(|| format!("By type: {types}.")));
+    let advice = figures.0.iter().filter(|(name, _)| name.starts_with("advice:"));
+    lines.extend(advice.map(|(_, sentence)| sentence.clone()));
+    lines
 }
 
 fn cluster(figures: &Figures) -> Vec<String> {
