@@ -199,7 +199,13 @@ fn settings_are_shown_and_changed() {
     let changed = json!([{ "name": "slowlog-max-len", "old": "128", "new": "7" }]);
     assert_eq!(client.json("config set slowlog-max-len 7"), changed);
     assert_eq!(client.json("config get slowlog-max-len")[0]["value"], "7");
-    assert!(admin.text("config get memory").contains("64MiB"));
+    for (way, old, new) in [(&admin, "64MiB", "32MiB"), (&client, "32MiB", "48MiB")] {
+        let changed = way.json(&format!("config set memory {new} slowlog-max-len 7"));
+        assert_eq!(changed, json!([{ "name": "memory", "old": old, "new": new }]));
+        assert!(way.refused("config set memory 40MiB port 1").contains("port"));
+        assert_eq!(way.json("config get memory")[0]["value"], new);
+    }
+    assert_eq!(admin.json("stats")["limit_maxbytes"], 48 << 20);
     assert_eq!(admin.json("config get port")[0]["live"], false);
     assert!(
         client.refused("config set slowlog-max-len 8 timeout").contains("timeout has no value")
