@@ -15,6 +15,8 @@ mod monitoring;
 mod pages;
 #[path = "admin/slow_log.rs"]
 mod slow_log;
+#[path = "admin/stalls.rs"]
+mod stalls;
 #[path = "admin/watching.rs"]
 mod watching;
 

@@ -141,7 +141,10 @@ fn difference(command: RespCommand) -> &'static str {
             "Of all protocols, with the time that they waited; of the arguments only the first key. See \
              [the slow log](operating.md#slow-log)."
         }
-        LatencyLatest | ModuleList => "Always empty.",
+        ModuleList => "Always empty.",
+        LatencyLatest | LatencyHistory => {
+            "The events are the causes of [stalls](operating.md#turns-and-stalls); the threshold is always 2 ms."
+        }
         LatencyHistogram => {
             "From the arrival of a command to the sending of its answer; see [latency](operating.md#latency)."
         }

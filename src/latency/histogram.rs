@@ -60,6 +60,11 @@ impl LatencyHistogram {
         self.max_micros = self.max_micros.max(other.max_micros);
     }
 
+    /// Moves the calls of another here.
+    pub fn take_from(&mut self, other: &mut Self) {
+        self.add(&std::mem::take(other));
+    }
+
     /// Forgets all calls and keeps its memory.
     pub fn clear(&mut self) {
         self.counts.fill(0);

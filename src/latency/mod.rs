@@ -8,10 +8,14 @@
 
 mod histogram;
 mod slow_log;
+mod stalls;
 mod stopwatch;
+mod turns;
 mod windows;
 
 pub use histogram::LatencyHistogram;
 pub use slow_log::{SlowCalls, SlowEntry, SlowLog};
+pub use stalls::{STALL_MICROS, Stall, StallCause, StallHistory, StallSeries};
 pub use stopwatch::{HandOver, LatencyReport, Stopwatch};
+pub use turns::{LoopReport, TurnTimer};
 pub use windows::WINDOWS;

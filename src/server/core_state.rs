@@ -25,7 +25,7 @@ use super::outbound::{ConnectionOutbox, Outbound};
 use super::poll_policy::PollPolicy;
 use super::sampler::Sampler;
 use super::transport::Transport;
-use crate::latency::{HandOver, Stopwatch};
+use crate::latency::{HandOver, StallCause, Stopwatch};
 use crate::stats::rates::OutcomeHistory;
 use crate::stats::{ConnectionCounters, ConnectionStats};
 use ringlane_engine::{Engine, Outbox, Progress, Session, Stop, Surveyor};
@@ -48,6 +48,7 @@ mod stats;
 mod strangers;
 mod timing;
 mod transactions;
+mod turn_times;
 mod uploads;
 mod waiting;
 mod watching;
@@ -62,6 +63,7 @@ use replica_waits::ReplicaWaits;
 use stalled::Watches;
 use stats::EdgeStats;
 use strangers::Strangers;
+use turn_times::TurnTimes;
 use waiting::Waiting;
 use watching::Watching;
 
@@ -136,6 +138,8 @@ pub(super) struct CoreState {
     sampler: Sampler,
     /// Times all calls, from their arrival until their answers leave.
     stopwatch: Stopwatch,
+    /// Times its turns.
+    pub(super) turns: TurnTimes,
     /// When the answers of this turn leave, once the first one does.
     hand_over: Option<HandOver>,
     /// Entries that this turn has added to the slow log.
@@ -205,6 +209,7 @@ impl CoreState {
             late_failures: Vec::new(),
             sampler: Sampler::default(),
             stopwatch: Stopwatch::default(),
+            turns: TurnTimes::default(),
             hand_over: None,
             slow_entries: 0,
             listening: listings::listening(listeners),
@@ -259,6 +264,7 @@ impl CoreState {
 
     /// Starts a turn.
     pub(super) fn begin_turn(&mut self, (now, micros): (Instant, u32)) {
+        self.time_turn(micros, now != self.now);
         self.now = now;
         self.stopwatch.begin_turn(micros);
         (self.hand_over, self.slow_entries) = (None, 0);
@@ -428,7 +434,9 @@ impl CoreState {
                 }
                 Stop::Admin { command, reply } => {
                     self.turn_left = self.turn_left.saturating_sub(COMMAND_REQUESTS);
+                    self.begin_rare_part();
                     self.begin_command(index, command, &reply, outbound.mesh);
+                    self.end_part(StallCause::NodeCommand);
                     connection = self.connections.at(index);
                     if connection.is_stalled() {
                         return if connection.life >= Life::Draining { input.len() } else { at };

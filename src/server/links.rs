@@ -15,6 +15,7 @@ use std::mem;
 use std::net::Shutdown;
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use crate::latency::LatencyHistogram;
 use crate::server::clock::Clock;
 use crate::server::net_ring::{NetEvent, NetRing, SendBuffer, SendOutcome, Token, loans};
 use crate::stats::LinkCounters;
@@ -35,6 +36,8 @@ const _: () =
     assert!(LINKS_FROM < crate::server::net_ring::SLOTS_MAX, "the net ring names links, too");
 /// Capacity that an idle link's buffers may retain.
 const BYTES_KEPT: usize = 64 << 10;
+/// One of this many sends of a link is timed, since that takes two readings of the clock.
+const TIMED_EVERY: u32 = 32;
 
 /// Bounds of a core's links.
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +100,8 @@ pub(super) struct LinkTable {
     /// Where a frame is decrypted.
     scratch: Vec<u8>,
     counters: LinkCounters,
+    /// How long the timed sends have taken, with their wait for earlier ones.
+    queue_times: LatencyHistogram,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +130,10 @@ struct Link {
     broken: bool,
     /// Listed in `due`.
     due: bool,
+    /// Sends that have begun; wraps.
+    sends: u32,
+    /// The number of the send that is timed, and the end of the first turn that had something for it.
+    timed: Option<(u32, u32)>,
 }
 
 impl LinkTable {
@@ -147,6 +156,7 @@ impl LinkTable {
             bad: Vec::new(),
             scratch: Vec::new(),
             counters: LinkCounters::default(),
+            queue_times: LatencyHistogram::default(),
         }
     }
 
@@ -197,6 +207,8 @@ impl LinkTable {
             in_flight: false,
             broken: false,
             due: false,
+            sends: 0,
+            timed: None,
         }));
         self.by_peer.insert(peer, index);
         self.events.push_back(LinkEvent::Up { peer, facts });
@@ -240,6 +252,11 @@ impl LinkTable {
     /// Takes the peers whose links were closed because of a forged, replayed or oversized frame.
     pub(super) fn take_bad(&mut self) -> impl Iterator<Item = Peer> {
         self.bad.drain(..)
+    }
+
+    /// Moves to `times` how long some frames have waited until the kernel had taken them.
+    pub(super) fn take_queue_times(&mut self, times: &mut LatencyHistogram) {
+        times.take_from(&mut self.queue_times);
     }
 
     /// The counters so far.
@@ -407,10 +424,14 @@ impl LinkTable {
                 net.receive(link.socket.as_raw_fd(), token);
             }
             self.counters.too_long += link.sending.separate();
+            if link.sends.is_multiple_of(TIMED_EVERY) && link.sending.has_work() {
+                link.timed.get_or_insert_with(|| (link.sends + 1, self.clock.micros()));
+            }
             if !link.in_flight && link.sending.has_work() {
                 let buffer = link.sending.take();
                 if !buffer.is_empty() {
                     link.in_flight = true;
+                    link.sends = link.sends.wrapping_add(1);
                     let output = SendBuffer { buffer, ..SendBuffer::default() };
                     net.send(link.socket.as_raw_fd(), token, output, 0);
                 }
@@ -464,6 +485,9 @@ impl LinkTable {
         let buffer = output.buffer;
         loans::assert_free(buffer.as_ptr(), buffer.capacity(), "a link's buffer is used again");
         link.sending.sent(buffer);
+        if let Some((_, since)) = link.timed.take_if(|(send, _)| *send == link.sends) {
+            self.queue_times.record(self.clock.micros().wrapping_sub(since), 1);
+        }
         self.list(index);
     }
 

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use super::core_message::{CoreMessage, ReplyTo};
 use super::doorbell::Doorbell;
+use crate::latency::LatencyHistogram;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{CoreRequest, Engine, WORK_WEIGHT};
 use ringlane_pubsub::{ChangedKey, ChangedKeys};
@@ -197,6 +198,14 @@ impl Mesh {
     /// Whether some core cannot keep up with telling its subscribers of changes.
     pub fn is_behind(&self) -> bool {
         self.interests.iter().any(Interest::is_behind)
+    }
+
+    /// Moves to `times` how long some buffers of other cores have waited for this one.
+    pub fn take_queue_times(&mut self, times: &mut LatencyHistogram) {
+        for peer in self.peers.iter_mut().flatten() {
+            times.take_from(&mut peer.requests_in.queue_times);
+            times.take_from(&mut peer.answers_in.queue_times);
+        }
     }
 
     /// Whether connections should be held back until some core has accepted requests.

@@ -18,7 +18,7 @@ use super::shared_snapshots::SharedSnapshots;
 use super::tls::Tls;
 use super::watchers::Watchers;
 use crate::config::{Config, ListenerKind, LogLevel};
-use crate::latency::SlowLog;
+use crate::latency::{SlowLog, StallHistory};
 use crate::stats::ClusterView;
 use crate::stats::persistence::SnapshotStatus;
 use crate::stats::slot_map::SlotMap;
@@ -67,6 +67,7 @@ pub struct Node {
     slow_log: Mutex<Arc<SlowLog>>,
     /// Its threshold, which every turn reads.
     slow_micros: AtomicU64,
+    stalls: Mutex<StallHistory>,
     /// The members of the cluster, as last published by the control executor.
     members: Mutex<Option<Arc<ClusterView>>>,
     /// What clients of Redis' cluster mode are told of them.
@@ -110,6 +111,7 @@ impl Node {
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
+            stalls: Mutex::default(),
             slow_log: Mutex::new(Arc::new(SlowLog::new(config.slow_log))),
             slow_micros: AtomicU64::new(config.slow_log.least_micros()),
             config,
@@ -235,6 +237,11 @@ impl Node {
     /// The latest refusals of logins and commands.
     pub(super) fn audit(&self) -> MutexGuard<'_, AuditLog> {
         self.audit.lock().expect("a panic ends the process")
+    }
+
+    /// The latest stalls of all cores.
+    pub(super) fn stalls(&self) -> MutexGuard<'_, StallHistory> {
+        self.stalls.lock().expect("a panic ends the process")
     }
 
     /// The slow log as it is now.

@@ -20,7 +20,7 @@ pub(super) struct PollPolicy {
     activity: Activity,
     hit_rate: HitRate,
     /// Time spent looking for work without sleeping.
-    polled: Duration,
+    pub polled: Duration,
     /// CPU time of the longest measured turn since the counters were last reset, including what the
     /// kernel did for it: its sends, and the receives that the next turn finds.
     pub longest_turn: Duration,

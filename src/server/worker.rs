@@ -30,6 +30,7 @@ use super::quota::QuotaShare;
 use super::sending::Sending;
 use super::snapshots::CoreSnapshots;
 use crate::config::{ListenerKind, Reach};
+use crate::latency::StallCause;
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
 
@@ -139,6 +140,9 @@ impl Worker {
             let is_measured = log::max_level() >= log::LevelFilter::Debug;
             let begun = is_measured.then(|| self.core.poll_policy.busy());
             let outlook = self.turn();
+            let timer = &mut self.core.turns.timer;
+            timer.has_worked = outlook != TurnOutcome::Idle;
+            timer.has_left_work = outlook == TurnOutcome::Busy;
             // Clients that never pause must not prevent the node from stopping.
             if self.core.node.is_stopping()
                 && (outlook == TurnOutcome::Idle || self.core.node.stopping_for() > PAUSE_MAX)
@@ -168,6 +172,7 @@ impl Worker {
         core.begin_turn(core.node.clock.now_with_micros());
         Rc::get_mut(&mut core.scratch).expect("borrowed within a turn only").reset();
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
+        core.end_part(StallCause::Tls);
         let mut events = mem::take(&mut self.events);
         self.net.reap(&mut events);
         self.core.follow_changes(&self.mesh);
@@ -187,6 +192,44 @@ impl Worker {
         }
         self.events = events;
 
+        let now = self.core.now;
+        worked |= self.serve_cores();
+        worked |= self.take_messages();
+        self.core.end_part(StallCause::Requests);
+        let links = self.cluster.as_mut().map(|cluster| &mut cluster.links);
+        let mut more = self.core.advance_transactions(&mut self.mesh, links);
+        self.core.end_part(StallCause::Transactions);
+        self.resume_stalled();
+        self.core.end_part(StallCause::Requests);
+        if let Some(cluster) = &mut self.cluster {
+            worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
+            more |= self.core.engine.has_transactions_to_replicate();
+            more |= self.core.announce();
+            self.core.follow_other_nodes(&mut self.mesh, &mut cluster.links);
+            self.core.end_part(StallCause::Cluster);
+        }
+        more |= self.core.engine.shard.maintain(now, MAINTENANCE_PER_TURN);
+        self.core.end_part(StallCause::Maintenance);
+        self.core.tell_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
+        more |= self.core.tell_waiting(&mut self.mesh);
+        more |= self.core.deliver_messages(&mut self.mesh);
+        self.core.end_part(StallCause::Notifications);
+        self.prefaulter.note_used(self.core.engine.shard.touched_bytes(), now);
+        if self.core.engine.shard.take_memory_request() {
+            self.prefaulter.note_waiting(now);
+        }
+        self.core.engine.shard.set_ready_bytes(self.prefaulter.ready_bytes());
+        more |= self.send_all();
+        match (more, worked) {
+            (true, _) => TurnOutcome::Busy,
+            (false, true) => TurnOutcome::Worked,
+            (false, false) => TurnOutcome::Idle,
+        }
+    }
+
+    /// Takes the answers of other cores and performs their requests. False if there were none.
+    #[inline]
+    fn serve_cores(&mut self) -> bool {
         let core = &mut self.core;
         let now = core.now;
         let answered = self.mesh.answers(|to, response| core.complete(to, response)) > 0;
@@ -195,28 +238,14 @@ impl Worker {
             None => self.mesh.serve(&mut core.engine, now, &mut NoPeers),
             Some(cluster) => self.mesh.serve(&mut core.engine, now, &mut cluster.links),
         };
-        worked |= answered || served > 0;
-        worked |= self.take_messages();
-        let links = self.cluster.as_mut().map(|cluster| &mut cluster.links);
-        let mut more = self.core.advance_transactions(&mut self.mesh, links);
-        self.resume_stalled();
-        if let Some(cluster) = &mut self.cluster {
-            worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
-            more |= self.core.engine.has_transactions_to_replicate();
-            more |= self.core.announce();
-            self.core.follow_other_nodes(&mut self.mesh, &mut cluster.links);
-        }
-        more |= self.core.engine.shard.maintain(now, MAINTENANCE_PER_TURN);
-        self.core.tell_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
-        more |= self.core.tell_waiting(&mut self.mesh);
-        more |= self.core.deliver_messages(&mut self.mesh);
-        self.prefaulter.note_used(self.core.engine.shard.touched_bytes(), now);
-        if self.core.engine.shard.take_memory_request() {
-            self.prefaulter.note_waiting(now);
-        }
-        self.core.engine.shard.set_ready_bytes(self.prefaulter.ready_bytes());
+        answered || served > 0
+    }
+
+    /// Ends a turn: hands over what it has for other cores, clients and other nodes. True if work is left.
+    #[inline]
+    fn send_all(&mut self) -> bool {
         // Before the sends, which take a while: other cores can process it meanwhile.
-        more |= self.mesh.publish();
+        let mut more = self.mesh.publish();
         while let Some(ring) = self.mesh.next_sleeper() {
             self.net.wake(ring);
         }
@@ -230,14 +259,12 @@ impl Worker {
         }
         more |= self.core.has_ready() || self.sending.has_long() || self.core.is_held_back();
         if !self.heartbeat_armed {
-            self.net.heartbeat(self.heartbeat_millis());
+            let millis = self.heartbeat_millis();
+            self.net.heartbeat(millis);
+            self.core.expect_heartbeat(millis);
             self.heartbeat_armed = true;
         }
-        match (more, worked) {
-            (true, _) => TurnOutcome::Busy,
-            (false, true) => TurnOutcome::Worked,
-            (false, false) => TurnOutcome::Idle,
-        }
+        more
     }
 
     /// Holds the clients that were active in this turn to their limits, before their answers leave.
@@ -322,6 +349,8 @@ impl Worker {
     /// Does what is due a few times a second.
     fn heartbeat(&mut self) {
         self.heartbeat_armed = false;
+        self.core.turns.timer.find_timer();
+        self.core.begin_rare_part();
         self.core.close_idle();
         self.core.find_ended_waits();
         self.core.close_strangers();
@@ -349,6 +378,7 @@ impl Worker {
         core.edge_stats.stale_completions = self.net.stale_completions();
         self.prefaulter.trim(core.engine.shard.untouched_mut(), core.now);
         if let Some(cluster) = &mut self.cluster {
+            cluster.links.take_queue_times(&mut self.core.turns.timer.report.link_queue);
             cluster.look_at_links(&mut self.core);
             cluster.report_keys(&self.core, &mut self.mesh);
             self.core.review_replica_waits(&mut self.mesh);
@@ -357,6 +387,8 @@ impl Worker {
         let CoreState { now, poll_policy, engine, .. } = &self.core;
         let shared_requests = engine.traffic.forwarded + engine.traffic.served;
         self.gathering.review(Effort { at: *now, busy: poll_policy.busy(), shared_requests });
+        self.mesh.take_queue_times(&mut self.core.turns.timer.report.mesh_queue);
+        self.core.end_part(StallCause::Maintenance);
     }
 
     fn received(&mut self, token: Token, buffer: Received, ended: bool) {
@@ -490,11 +522,15 @@ impl Worker {
                 self.core.begin_as(index, user.as_deref());
             }
             CoreMessage::Query(number, query) => {
+                self.core.begin_rare_part();
                 let reply = self.core.answer_query(query);
+                self.core.end_part(StallCause::NodeCommand);
                 self.mesh.send(from, CoreMessage::Reply(number, reply));
             }
             CoreMessage::Reply(number, reply) => {
-                self.core.on_reply(from, number, reply, &mut self.mesh)
+                self.core.begin_rare_part();
+                self.core.on_reply(from, number, reply, &mut self.mesh);
+                self.core.end_part(StallCause::NodeCommand);
             }
             CoreMessage::Transaction(transaction) => self.core.take_transaction(transaction),
             CoreMessage::Wait(message) => self.core.on_wait(message, &mut self.mesh),

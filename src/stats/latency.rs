@@ -35,7 +35,7 @@ fn by_window(cores: &[CoreStats]) -> impl Iterator<Item = (&'static str, Latency
 }
 
 /// What is shown of a histogram.
-fn figures(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
+pub(super) fn figures(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
     let calls = times.calls();
     [
         ("calls", calls),
@@ -62,6 +62,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     }
     let untimed = snapshot.sum(|core| core.latency.untimed);
     emit(format_args!("untimed_calls"), format_args!("{untimed}"));
+    super::loops::render(snapshot.cores, emit);
 }
 
 /// The same as JSON.
@@ -77,11 +78,13 @@ pub fn page(snapshot: &Snapshot<'_>) -> Value {
         fields.insert("command".into(), command.into());
         fields
     });
-    json!({
+    let mut page = json!({
         "windows": windows.collect::<Map<String, Value>>(),
         "commands": commands.collect::<Vec<_>>(),
         "untimed_calls": snapshot.sum(|core| core.latency.untimed),
-    })
+    });
+    page.as_object_mut().expect("made above").extend(super::loops::fields(snapshot.cores));
+    page
 }
 
 /// The answer to LATENCY HISTOGRAM for Redis' commands with these names, or for all. As in Redis, the name of a

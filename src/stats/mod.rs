@@ -11,7 +11,7 @@ use std::fmt::{Arguments, Write};
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::latency::{LatencyReport, SlowLog};
+use crate::latency::{LatencyReport, LoopReport, SlowLog};
 use ringlane_cluster::hot_keys::HotKey;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_protocol::command_stats::CommandStats;
@@ -38,6 +38,7 @@ pub mod json;
 pub mod keyspace;
 mod kind;
 pub mod latency;
+mod loops;
 pub mod memory;
 pub mod persistence;
 pub mod prometheus;
@@ -45,6 +46,7 @@ pub mod rates;
 mod settings;
 pub mod slot_map;
 pub mod slow_log;
+pub mod stalls;
 pub mod tree;
 
 pub use cluster::{ClusterView, GossipBytes, RingNodeView};
@@ -115,6 +117,8 @@ pub struct CoreStats {
     pub commands: CommandStats,
     /// How long they took.
     pub latency: LatencyReport,
+    /// How long its turns took, and its stalls.
+    pub loop_times: LoopReport,
     /// Messages of channels.
     pub messages: MessageCounters,
     /// Connections that have subscribed to channels.
@@ -169,6 +173,8 @@ pub struct CoreStats {
     pub stale_completions: u64,
     /// Time spent waiting for work, polling included.
     pub idle: Duration,
+    /// Time spent polling.
+    pub polled: Duration,
     /// The keys that its connections ask for most.
     pub asked_keys: Vec<HotKey>,
     /// Its cluster statistics, on a node of a cluster.

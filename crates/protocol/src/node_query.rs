@@ -50,6 +50,8 @@ pub enum RespQuery<'b> {
     Histograms(Arguments<'b>),
     /// MONITOR, with the arguments of [`WatchFilter::of_monitor`](crate::watch::WatchFilter::of_monitor).
     Monitor(Arguments<'b>),
+    /// The other subcommands of LATENCY: the stalls of the cores.
+    Stalls(StallQuery<'b>),
     /// SLOWLOG: the calls that took long.
     SlowLog(SlowLogQuery),
     /// MEMORY STATS: where the memory is.
@@ -89,6 +91,7 @@ impl RespQuery<'_> {
                     | Self::Pop(_)
                     | Self::Maintenance
                     | Self::Monitor(_)
+                    | Self::Stalls(StallQuery::Reset(_))
                     | Self::SetConfig(_)
                     | Self::Pause(_)
                     | Self::Redirect(_)
@@ -125,6 +128,19 @@ pub enum SaveQuery {
     Schedule,
     /// LASTSAVE: when the last one was complete.
     Last,
+}
+
+/// A subcommand of LATENCY about events, which are the causes of stalls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StallQuery<'b> {
+    /// The latest and the longest stall of each.
+    Latest,
+    /// The stalls of this one.
+    History(&'b [u8]),
+    /// Forgets those of these, or of all.
+    Reset(Arguments<'b>),
+    /// A report in sentences.
+    Doctor,
 }
 
 /// A subcommand of ACL.

@@ -302,6 +302,7 @@ impl CoreState {
                 self.engine.commands = CommandStats::default();
                 self.stopwatch.reset();
                 self.history = OutcomeHistory::new(self.now.as_secs());
+                self.turns.timer.report = Default::default();
                 self.poll_policy.longest_turn = Duration::ZERO;
                 if let Some(prefixes) = &mut self.engine.finishing.prefixes {
                     prefixes.clear();

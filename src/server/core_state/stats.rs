@@ -31,6 +31,8 @@ impl CoreState {
             latency: self.stopwatch.report(self.now),
             messages: self.engine.pubsub.counters.clone(),
             subscribers: self.engine.pubsub.subscribers() as u64,
+            loop_times: self.turns.timer.report.clone(),
+            polled: self.poll_policy.polled,
             watchers: self.watching.own.len() as u64,
             trackers: self.engine.pubsub.trackers() as u64,
             tracked_keys: self.engine.pubsub.tracked_keys() as u64,

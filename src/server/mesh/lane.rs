@@ -1,8 +1,11 @@
 //! One direction between two cores: messages are collected in buffers, which are passed whole.
 
+use std::time::Instant;
+
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::config::CONNECTION_SLOTS;
+use crate::latency::LatencyHistogram;
 use crate::server::core_message::ReplyTo;
 use crate::server::net_ring::Token;
 use ringlane_types::request::Consistency;
@@ -19,6 +22,8 @@ const BUFFER_BYTES: usize = 4 << 10;
 /// A buffer of this length is passed before the turn is over: the other core can start, and buffers
 /// do not grow with the length of a turn.
 const FULL_BYTES: usize = 16 << 10;
+/// One of this many buffers is timed, since that takes two readings of the clock.
+const TIMED_EVERY: u32 = 32;
 
 /// What precedes a message, besides its length. Four little-endian numbers of 32 bits:
 ///
@@ -69,6 +74,8 @@ impl Head {
 pub(super) struct Buffer {
     room: Vec<u8>,
     used: usize,
+    /// When it was ready to be passed, if it is timed.
+    ready: Option<Instant>,
 }
 
 impl Buffer {
@@ -129,6 +136,8 @@ pub(super) struct Sender {
     under_way: usize,
     /// A buffer waits while those in transit hold more than this.
     bytes_max: usize,
+    /// Buffers that were passed; wraps.
+    passed: u32,
 }
 
 /// One lane between two cores: the receiver's end.
@@ -139,6 +148,8 @@ pub(super) struct Receiver {
     current: Buffer,
     /// Start of its first unhandled message.
     at: usize,
+    /// How long the timed buffers have waited.
+    pub(super) queue_times: LatencyHistogram,
 }
 
 pub(super) fn lane(bytes_max: usize) -> (Sender, Receiver) {
@@ -153,10 +164,17 @@ pub(super) fn lane(bytes_max: usize) -> (Sender, Receiver) {
         handed_over: false,
         under_way: 0,
         bytes_max,
+        passed: 0,
     };
     (
         sender,
-        Receiver { buffers: buffers_out, returns: returns_in, current: Buffer::default(), at: 0 },
+        Receiver {
+            buffers: buffers_out,
+            returns: returns_in,
+            current: Buffer::default(),
+            at: 0,
+            queue_times: LatencyHistogram::default(),
+        },
     )
 }
 
@@ -199,6 +217,9 @@ impl Sender {
                 self.spare.push(buffer);
             }
         }
+        if self.passed.is_multiple_of(TIMED_EVERY) {
+            self.staged.ready.get_or_insert_with(Instant::now);
+        }
         let bytes = self.staged.len();
         if self.under_way > 0 && self.under_way + bytes > self.bytes_max {
             return;
@@ -207,6 +228,7 @@ impl Sender {
         match self.buffers.push(std::mem::replace(&mut self.staged, next)) {
             Ok(()) => {
                 self.under_way += bytes;
+                self.passed = self.passed.wrapping_add(1);
                 self.handed_over = true;
             }
             Err(rtrb::PushError::Full(buffer)) => {
@@ -221,7 +243,10 @@ impl Receiver {
     /// Ensures that the current buffer has an unhandled message. False if none has arrived.
     pub(super) fn take(&mut self) -> bool {
         while self.at == self.current.len() {
-            let Ok(next) = self.buffers.pop() else { return false };
+            let Ok(mut next) = self.buffers.pop() else { return false };
+            if let Some(ready) = next.ready.take() {
+                self.queue_times.record(ready.elapsed().as_micros() as u32, 1);
+            }
             let done = std::mem::replace(&mut self.current, next);
             self.at = 0;
             self.give_back(done);

@@ -24,7 +24,8 @@ impl Worker {
             return;
         }
         if let Some(time) = self.core.throttled_for() {
-            return self.sleep(WaitLimit::Until(time));
+            self.sleep(WaitLimit::Until(time));
+            return;
         }
         let limit = self.core.node.config.busy_poll;
         if !limit.is_zero()
@@ -40,15 +41,16 @@ impl Worker {
             }
             return;
         }
-        let since = std::time::Instant::now();
         let active = self.core.poll_policy.active_connections(self.core.now);
-        self.sleep(self.gathering.wait_limit(active));
-        self.core.poll_policy.note_slept(since.elapsed(), limit);
+        let since = self.sleep(self.gathering.wait_limit(active));
+        let slept = self.core.node.clock.micros().wrapping_sub(since);
+        self.core.poll_policy.note_slept(Duration::from_micros(slept.into()), limit);
     }
 
     /// Polls for work for up to `limit`. True if some has arrived.
     fn poll(&mut self, limit: Duration) -> bool {
-        let since = std::time::Instant::now();
+        let since = self.core.node.clock.uptime();
+        self.core.end_turn(since.as_micros() as u32);
         let mut polled = Duration::ZERO;
         let mut arrived = false;
         while !arrived && polled < limit {
@@ -60,15 +62,17 @@ impl Worker {
                 }
                 std::hint::spin_loop();
             }
-            polled = since.elapsed();
+            polled = self.core.node.clock.uptime() - since;
         }
         self.core.poll_policy.note_polled(polled, arrived);
         arrived
     }
 
     /// Submits queued operations and sleeps until the net ring, another core or the heartbeat has
-    /// work, or the wait limit is reached.
-    fn sleep(&mut self, patience: WaitLimit) {
+    /// work, or the wait limit is reached. Returns when it began, in the clock's microseconds.
+    fn sleep(&mut self, patience: WaitLimit) -> u32 {
+        let since = self.core.node.clock.micros();
+        self.core.end_turn(since);
         let doorbell = &self.core.node.doorbells[self.doorbell];
         doorbell.begin_sleep();
         // Check for messages published before the other core could see that this one sleeps.
@@ -81,5 +85,6 @@ impl Worker {
         if let Err(error) = outcome {
             panic!("io_uring_enter failed for good: {error}");
         }
+        since
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use super::{Page, Seconds};
 use crate::latency::LatencyHistogram;
-use crate::stats::Snapshot;
 use crate::stats::kind::Kind;
 use crate::stats::latency::by_command;
+use crate::stats::{CoreStats, Snapshot, loops};
 
 const NAME: &str = "ringlane_request_duration_seconds";
 /// The commands that are not counted as `other`.
@@ -19,6 +19,9 @@ const COMMANDS: [&str; 8] = ["get", "gets", "mget", "mg", "set", "ms", "delete",
 /// The ends of the buckets in microseconds. Buckets of the cores end there too, so the counts are exact.
 const BOUNDS: [u64; 13] =
     [16, 32, 64, 128, 256, 512, 1024, 2048, 5120, 10_240, 25_600, 102_400, 1_048_576];
+
+/// The same for the times of the cores' loops.
+const LOOP_BOUNDS: [u64; 5] = [64, 256, 1024, 5120, 25_600];
 
 /// Renders the histogram, the calls that it lacks, and those that were slow.
 pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
@@ -45,6 +48,39 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     page.single("untimed_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.untimed));
     let help = "Calls that took as long as the threshold of the slow log, or longer.";
     page.single("slow_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.slow));
+    render_loops(snapshot.cores, page);
+}
+
+/// Renders the times of the loops, of all cores together.
+fn render_loops(cores: &[CoreStats], page: &mut Page) {
+    for (name, help, times) in loops::histograms(cores) {
+        let name = format!("ringlane_{name}_duration_seconds");
+        page.line(format_args!("# HELP {name} {help}\n# TYPE {name} histogram"));
+        for bound in LOOP_BOUNDS {
+            let (seconds, count) = (bound as f64 / 1e6, times.calls_below(bound));
+            page.line(format_args!("{name}_bucket{{le=\"{seconds}\"}} {count}"));
+        }
+        let (count, sum) = (times.calls(), Seconds(Duration::from_micros(times.sum_micros())));
+        page.line(format_args!("{name}_bucket{{le=\"+Inf\"}} {count}"));
+        page.line(format_args!("{name}_sum {sum}\n{name}_count {count}"));
+    }
+    let helps =
+        ["Time that the cores were off their CPUs.", "Time that the cores polled for work."];
+    for ((name, time), help) in loops::idle_times(cores).into_iter().zip(helps) {
+        page.single(&format!("{name}_seconds"), Kind::Counter, help, Seconds(time));
+    }
+    page.family("stalls", Kind::Counter, "Times that a core answered nobody for 2 ms or more.");
+    for (cause, count) in loops::stalls(cores) {
+        page.line(format_args!("ringlane_stalls_total{{cause=\"{cause}\"}} {count}"));
+    }
+    if let Some((stall, _)) = loops::longest_stall(cores) {
+        page.family("longest_stall_seconds", Kind::Gauge, "The longest stall, with its cause.");
+        let (cause, time) = (stall.cause.name(), Duration::from_micros(stall.micros.into()));
+        page.line(format_args!(
+            "ringlane_longest_stall_seconds{{cause=\"{cause}\"}} {}",
+            Seconds(time)
+        ));
+    }
 }
 
 #[cfg(test)]

@@ -633,8 +633,14 @@ commands! {
     SlowLogLen "SLOWLOG|LEN" 2 "", None, Keys::NONE, ADMIN;
     /// Forgets them.
     SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN;
-    /// Returns the latency spikes.
+    /// Returns the latest and the longest stall of each cause.
     LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN;
+    /// Returns the stalls of one cause.
+    LatencyHistory "LATENCY|HISTORY" 3 "EVENT", None, Keys::NONE, ADMIN;
+    /// Forgets stalls.
+    LatencyReset "LATENCY|RESET" -2 "[EVENT...]", None, Keys::NONE, ADMIN;
+    /// Describes the stalls, with advice.
+    LatencyDoctor "LATENCY|DOCTOR" 2 "", None, Keys::NONE, ADMIN;
     /// Returns how long commands took, as cumulative histograms.
     LatencyHistogram "LATENCY|HISTOGRAM" -2 "[COMMAND...]", None, Keys::NONE, ADMIN;
     /// Returns the loaded modules.

@@ -25,7 +25,7 @@ mod written_keys;
 
 pub use crate::node_query::{
     AclQuery, ChannelQuery, ClientAction, ClusterQuery, ConfigChange, PopQuery, RespQuery,
-    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SlowLogQuery,
+    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SlowLogQuery, StallQuery,
 };
 pub use channels::{
     ChannelCommand, Tracking, TrackingMode, encode_confirmation, encode_push, encode_receivers,

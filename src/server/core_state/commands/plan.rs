@@ -16,7 +16,7 @@ use crate::server::core_state::replica_waits::ReplicaQuery;
 use crate::server::shared_snapshots::SaveTicket;
 use crate::server::tls::Reload;
 use crate::stats::keyspace::KeysTopic;
-use crate::stats::{Snapshot, Topic, memory};
+use crate::stats::{Snapshot, Topic, memory, stalls};
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand, Classes};
 use ringlane_protocol::resp::{
     ChannelQuery, ClientFilter, ConfigChange, PopQuery, RespCommand, RespQuery,
@@ -227,6 +227,9 @@ impl CoreState {
                 CommandPlan::Answer(self.begin_watch(index, WatchFilter::of_monitor(options)))
             }
             RespQuery::Save(query) => self.plan_save(query),
+            RespQuery::Stalls(query) => {
+                CommandPlan::Data(stalls::answer(&mut self.node.stalls(), query, self.now))
+            }
             RespQuery::Acl(query) => self.plan_acl(query, index),
             RespQuery::AwaitReplicas { replicas, millis } => self
                 .replica_query(index, replicas, millis)

@@ -97,7 +97,7 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
             format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", config.queues.subscriber_bytes_max),
         ),
         ("databases", config.limits().databases.to_string()),
-        ("latency-monitor-threshold", "0".to_owned()),
+        ("latency-monitor-threshold", (crate::latency::STALL_MICROS / 1000).to_string()),
         ("maxclients", node.connections_max().to_string()),
         ("maxmemory", memory_bytes.to_string()),
         ("maxmemory-policy", eviction_name(config.eviction).to_owned()),

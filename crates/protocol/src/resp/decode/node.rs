@@ -4,7 +4,7 @@ use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, config, is_key};
 use crate::AdminCommand;
 use crate::resp::options::{Refusal, SYNTAX, integer};
-use crate::resp::{PopQuery, RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery};
+use crate::resp::{PopQuery, RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery, StallQuery};
 use crate::watch::WatchFilter;
 use ringlane_types::ValueType;
 use ringlane_types::call::{self, Arguments, Function};
@@ -48,7 +48,10 @@ impl<'b> Invocation<'b, '_> {
                 answer.integer(0);
                 answer.list(0);
             }),
-            LatencyLatest | ModuleList => self.data(|answer| answer.list(0)),
+            LatencyLatest | LatencyHistory | LatencyReset | LatencyDoctor => {
+                return self.about_stalls();
+            }
+            ModuleList => self.data(|answer| answer.list(0)),
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
             SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),
@@ -84,6 +87,17 @@ impl<'b> Invocation<'b, '_> {
             }
             _ => return self.about_cluster(),
         })
+    }
+
+    /// `LATENCY subcommand [event...]`
+    fn about_stalls(mut self) -> Decoded<'b> {
+        let query = match self.command {
+            RespCommand::LatencyHistory => StallQuery::History(self.argument()?),
+            RespCommand::LatencyReset => StallQuery::Reset(self.few_arguments()?),
+            RespCommand::LatencyDoctor => StallQuery::Doctor,
+            _ => StallQuery::Latest,
+        };
+        Ok(self.ask(RespQuery::Stalls(query)))
     }
 
     /// `key... seconds`

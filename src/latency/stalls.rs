@@ -1,0 +1,151 @@
+//! Times in which a core has answered nobody, and the latest of them by cause, as Redis keeps its spikes.
+
+use std::collections::VecDeque;
+
+use ringlane_types::time::Instant;
+
+/// The least length of a stall: twice what any work may hold a core for.
+pub const STALL_MICROS: u32 = 2000;
+/// Seconds with stalls that are kept of each cause, as in Redis.
+const SECONDS_KEPT: usize = 160;
+
+/// What a core did for most of a stall.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StallCause {
+    /// It performed requests of its clients, or of other cores and nodes.
+    Requests,
+    /// Its part of a command for the whole node.
+    NodeCommand,
+    /// Transactions, and long commands on collections.
+    Transactions,
+    /// It coordinated replicas.
+    Cluster,
+    /// It expired items, reclaimed memory, or looked at all connections.
+    Maintenance,
+    /// It carried messages and changes to subscribers.
+    Notifications,
+    /// Handshakes of TLS.
+    Tls,
+    /// It sent answers and closed connections.
+    Sending,
+    /// Nothing: it was off its CPU in the middle of a turn.
+    Descheduled,
+    /// Nothing: it was woken late.
+    LateWakeUp,
+}
+
+impl StallCause {
+    /// All of them, in the order of their numbers.
+    pub const ALL: [Self; 10] = [
+        Self::Requests,
+        Self::NodeCommand,
+        Self::Transactions,
+        Self::Cluster,
+        Self::Maintenance,
+        Self::Notifications,
+        Self::Tls,
+        Self::Sending,
+        Self::Descheduled,
+        Self::LateWakeUp,
+    ];
+
+    /// Its name in statistics, and as an event of LATENCY.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::NodeCommand => "node-command",
+            Self::Transactions => "transactions",
+            Self::Cluster => "cluster",
+            Self::Maintenance => "maintenance",
+            Self::Notifications => "notifications",
+            Self::Tls => "tls",
+            Self::Sending => "sending",
+            Self::Descheduled => "descheduled",
+            Self::LateWakeUp => "late-wake-up",
+        }
+    }
+
+    /// The one with this name.
+    pub fn named(name: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|cause| cause.name().as_bytes() == name)
+    }
+}
+
+/// One stall.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// Its length.
+    pub micros: u32,
+    /// Its cause.
+    pub cause: StallCause,
+    /// When it ended.
+    pub at: Instant,
+}
+
+/// The stalls of one cause, on all cores of a node.
+#[derive(Clone, Debug, Default)]
+pub struct StallSeries {
+    /// The longest of each of the latest seconds that had any, oldest first.
+    pub latest: VecDeque<Stall>,
+    /// How many there were.
+    pub count: u64,
+    /// The length of the longest.
+    pub max_micros: u32,
+}
+
+/// Those of each cause.
+#[derive(Clone, Debug, Default)]
+pub struct StallHistory([StallSeries; StallCause::ALL.len()]);
+
+impl StallHistory {
+    /// Adds one.
+    pub fn add(&mut self, stall: Stall) {
+        let series = &mut self.0[stall.cause as usize];
+        series.count += 1;
+        series.max_micros = series.max_micros.max(stall.micros);
+        // Cores report in any order.
+        if let Some(last) =
+            series.latest.back_mut().filter(|it| it.at.as_secs() >= stall.at.as_secs())
+        {
+            last.micros = last.micros.max(stall.micros);
+            return;
+        }
+        if series.latest.len() == SECONDS_KEPT {
+            series.latest.pop_front();
+        }
+        series.latest.push_back(stall);
+    }
+
+    /// Those of this cause.
+    pub fn of(&self, cause: StallCause) -> &StallSeries {
+        &self.0[cause as usize]
+    }
+
+    /// Forgets those of this cause. False if there were none.
+    pub fn forget(&mut self, cause: StallCause) -> bool {
+        std::mem::take(&mut self.0[cause as usize]).count > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_of_each_of_the_latest_seconds_is_kept() {
+        let (mut history, cause) = (StallHistory::default(), StallCause::Tls);
+        for second in 0..200u32 {
+            for micros in [3000, 9000 - second, 4000] {
+                history.add(Stall {
+                    micros,
+                    cause,
+                    at: Instant::from_millis((1000 * second).into()),
+                });
+            }
+        }
+        let series = history.of(cause);
+        assert_eq!((series.count, series.max_micros), (600, 9000));
+        assert!(series.latest.iter().map(|it| it.micros).eq((40..200).map(|second| 9000 - second)));
+        assert!(history.forget(cause) && !history.forget(cause));
+    }
+}

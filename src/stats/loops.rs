@@ -1,0 +1,84 @@
+//! The times of the cores' loops, of all cores together: a part of `stats latency` and of `/latency`.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+
+use super::latency::figures;
+use super::{CoreStats, Emit};
+use crate::latency::{LatencyHistogram, LoopReport, Stall, StallCause};
+
+type Times = fn(&LoopReport) -> &LatencyHistogram;
+
+/// Name, meaning and place of each histogram.
+const HISTOGRAMS: [(&str, &str, Times); 4] = [
+    ("turn", "Length of the turns of the cores' loops.", |it| &it.turns),
+    ("loop_lag", "How late the cores were for their timers.", |it| &it.lag),
+    ("mesh_queue", "Time that a sample of messages waited for another core.", |it| &it.mesh_queue),
+    ("link_queue", "Time that a sample of frames waited to be sent to another node.", |it| {
+        &it.link_queue
+    }),
+];
+
+/// Name, meaning and times of each histogram.
+pub(super) fn histograms(
+    cores: &[CoreStats],
+) -> impl Iterator<Item = (&'static str, &'static str, LatencyHistogram)> {
+    HISTOGRAMS.into_iter().map(|(name, meaning, times)| {
+        let mut sum = LatencyHistogram::default();
+        cores.iter().for_each(|core| sum.add(times(&core.loop_times)));
+        (name, meaning, sum)
+    })
+}
+
+/// Time off the CPU, and time spent polling for work.
+pub(super) fn idle_times(cores: &[CoreStats]) -> [(&'static str, Duration); 2] {
+    let asleep = cores.iter().map(|core| core.idle.saturating_sub(core.polled)).sum();
+    [("asleep", asleep), ("polling", cores.iter().map(|core| core.polled).sum())]
+}
+
+/// The name of each cause, and the number of its stalls.
+pub(super) fn stalls(cores: &[CoreStats]) -> impl Iterator<Item = (&'static str, u64)> {
+    let count = move |cause: StallCause| {
+        cores.iter().map(|core| core.loop_times.stalls[cause as usize]).sum()
+    };
+    StallCause::ALL.into_iter().map(move |cause| (cause.name(), count(cause)))
+}
+
+/// The longest stall, and its core.
+pub(super) fn longest_stall(cores: &[CoreStats]) -> Option<(Stall, usize)> {
+    let longest =
+        cores.iter().zip(0..).filter_map(|(it, core)| Some((it.loop_times.longest?, core)));
+    longest.max_by_key(|(stall, _)| stall.micros)
+}
+
+/// All of it, by name: a figure, or an object of figures.
+pub(super) fn fields(cores: &[CoreStats]) -> Map<String, Value> {
+    let mut fields = Map::new();
+    for (name, _, times) in histograms(cores) {
+        let figures = figures(&times).map(|(name, value)| (name.replace("calls", "count"), value));
+        fields.insert(name.into(), figures.into_iter().collect());
+    }
+    for (name, time) in idle_times(cores) {
+        fields.insert(format!("{name}_us"), (time.as_micros() as u64).into());
+    }
+    fields.insert("stalls".into(), stalls(cores).collect());
+    let longest = longest_stall(cores).map(|(Stall { micros, cause, at }, core)| {
+        json!({ "us": micros, "cause": cause.name(), "core": core, "time": at.as_secs() })
+    });
+    fields.insert("longest_stall".into(), longest.into());
+    fields
+}
+
+/// Renders the same as `NAME` and `NAME:FIGURE`.
+pub(super) fn render(cores: &[CoreStats], emit: Emit<'_>) {
+    for (name, field) in fields(cores) {
+        if field.is_number() {
+            emit(format_args!("{name}"), format_args!("{field}"));
+        }
+        for (figure, value) in field.as_object().into_iter().flatten() {
+            let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            emit(format_args!("{name}:{figure}"), format_args!("{value}"));
+        }
+    }
+}
