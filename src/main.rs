@@ -37,7 +37,9 @@ fn main() -> ExitCode {
             let message = chain(error.as_ref());
             log_writer::say(&match format {
                 LogFormat::Text => format!("ringlane: {message}\n"),
-                LogFormat::Json => log_writer::json_line(log::Level::Error, message),
+                LogFormat::Json => {
+                    log_writer::json_line(log::Level::Error, &("kind", "exit"), message)
+                }
             });
             error
                 .downcast_ref::<ServerError>()
@@ -62,7 +64,7 @@ fn run(
     log: &LogWriter,
 ) -> Result<(), Box<dyn Error>> {
     fit(&config, &HostFacts::gather())?;
-    notes.iter().for_each(|note| log::warn!("{note}"));
+    notes.iter().for_each(|note| log::warn!(kind = "start"; "{note}"));
     Ok(ringlane::server::run(config, signals, log)?)
 }
 
@@ -115,17 +117,20 @@ fn start_log(level: LogLevel, format: LogFormat) -> Result<LogWriter, String> {
     let style =
         if coloured { env_logger::WriteStyle::Always } else { env_logger::WriteStyle::Never };
     let mut logger = env_logger::Builder::new();
-    if format == LogFormat::Json {
-        logger.format(|out, record| {
-            out.write_all(log_writer::json_line(record.level(), record.args()).as_bytes())
-        });
-    }
+    logger.format(move |out, record| {
+        let (level, message) = (record.level(), record.args());
+        if format == LogFormat::Json {
+            let line = log_writer::json_line(level, record.key_values(), message);
+            return out.write_all(line.as_bytes());
+        }
+        let (time, style) = (out.timestamp_seconds(), out.default_level_style(level));
+        writeln!(out, "[{time} {style}{level:<5}{style:#}] {}", log_writer::on_one_line(message))
+    });
     logger
         // `log::max_level` decides what is shown; the `verbosity` command changes it.
         .filter_module("ringlane", log::LevelFilter::Trace)
         // The executor's own messages matter only for debugging.
         .filter_module("glommio", filter.min(log::LevelFilter::Error))
-        .format_target(false)
         .target(env_logger::Target::Pipe(Box::new(writer.clone())))
         .write_style(style)
         .init();

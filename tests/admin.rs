@@ -7,6 +7,8 @@ mod dashboard;
 #[path = "admin/latency.rs"]
 mod latency;
 mod live;
+#[path = "admin/log.rs"]
+mod log;
 #[path = "admin/memory.rs"]
 mod memory;
 #[path = "admin/monitoring.rs"]

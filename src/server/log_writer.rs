@@ -12,6 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use log::Level;
+use log::kv::{Key, Source, Value, VisitSource};
 use serde_json::json;
 
 use crate::config::LogFormat;
@@ -73,10 +74,32 @@ impl LogWriter {
     }
 }
 
-/// A line of the log as JSON, with its end.
-pub fn json_line(level: Level, message: impl Display) -> String {
+/// A line of the log as JSON, with its end. Its `kind` is "other" unless it is one of the `fields`.
+pub fn json_line(level: Level, fields: &dyn Source, message: impl Display) -> String {
     let (time, level) = (format!("{:.3}", jiff::Timestamp::now()), level.as_str().to_lowercase());
-    format!("{}\n", json!({ "time": time, "level": level, "message": message.to_string() }))
+    let message = message.to_string();
+    let mut line =
+        JsonLine(json!({ "time": time, "level": level, "kind": "other", "message": message }));
+    fields.visit(&mut line).expect("it takes every field");
+    format!("{}\n", line.0)
+}
+
+struct JsonLine(serde_json::Value);
+
+impl<'f> VisitSource<'f> for JsonLine {
+    fn visit_pair(&mut self, name: Key<'f>, value: Value<'f>) -> Result<(), log::kv::Error> {
+        self.0[name.as_str()] = value.to_u64().map_or_else(|| value.to_string().into(), Into::into);
+        Ok(())
+    }
+}
+
+/// A message with its control characters escaped: it stays on its line, whatever others have put into it.
+pub fn on_one_line(message: impl Display) -> String {
+    let mut line = String::new();
+    for letter in message.to_string().chars() {
+        if letter.is_control() { line.extend(letter.escape_default()) } else { line.push(letter) }
+    }
+    line
 }
 
 /// Says `text` on stderr and waits no longer than a second for its reader: last words must not keep
@@ -140,7 +163,10 @@ fn write(shared: &Shared, mut target: impl Write, format: LogFormat) {
             let message = format!("{dropped} log lines were dropped: the reader was too slow");
             let line = match format {
                 LogFormat::Text => format!("[WARN] {message}\n"),
-                LogFormat::Json => json_line(Level::Warn, message),
+                LogFormat::Json => {
+                    let fields = [("kind", Value::from("dropped")), ("count", dropped.into())];
+                    json_line(Level::Warn, &fields, message)
+                }
             };
             let _ = target.write_all(line.as_bytes());
         }

@@ -11,7 +11,7 @@ use std::sync::mpsc;
 
 use glommio::{ExecutorJoinHandle, GlommioError, Placement};
 
-use crate::config::Config;
+use crate::config::{Config, LogFormat};
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_engine::PrefixCounters;
@@ -182,7 +182,7 @@ impl std::error::Error for ServerError {}
 /// # Errors
 /// If it cannot start. Once it runs, a failing core ends the process.
 pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), ServerError> {
-    end_process_on_panic(log.clone());
+    end_process_on_panic(log.clone(), config.log_format);
     process::keep_long_buffers_apart();
     if config.has_secrets() {
         process::forbid_core_dumps();
@@ -216,7 +216,7 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
     listening.end();
     drop(pid_file);
     kept.map_err(ServerError::Snapshot)?;
-    log::info!("stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
+    log::info!(kind = "stop"; "stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
     match (node.superseded_by(), &node.config.cluster) {
         (Some(by), Some(cluster)) => {
             Err(ServerError::Superseded { node_id: cluster.node_id.clone(), by })
@@ -383,7 +383,7 @@ fn thread_refusal(error: &GlommioError<()>) -> String {
 }
 
 /// A panicking core must not leave a silently dead shard behind.
-fn end_process_on_panic(log: LogWriter) {
+fn end_process_on_panic(log: LogWriter, format: LogFormat) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("<unnamed>");
@@ -392,10 +392,13 @@ fn end_process_on_panic(log: LogWriter) {
         if trace.status() == BacktraceStatus::Captured {
             report += &trace.to_string();
         }
+        if format == LogFormat::Json {
+            report = log_writer::json_line(log::Level::Error, &("kind", "fault"), report);
+        }
         // By the log's own thread: with stderr full, the hook of the standard library would wait
         // for its reader, and the process would neither end nor serve.
         let _ = log.clone().write_all(report.as_bytes());
-        log::error!("a core failed; the process exits rather than serve only part of the keys");
+        log::error!(kind = "fault"; "a core failed; the process exits rather than serve only part of the keys");
         log.flush_within_patience();
         std::process::exit(101);
     }));
@@ -436,7 +439,7 @@ fn announce(node: &Node) {
         .chain(config.unix_socket.iter().map(|unix| unix.path.display().to_string()))
         .collect();
     let cores = config.core_count();
-    log::info!(
+    log::info!(kind = "ready";
         "ringlane {} ready on {}: {cores} core{}, {} MiB",
         env!("CARGO_PKG_VERSION"),
         addresses.join(", "),
@@ -444,8 +447,10 @@ fn announce(node: &Node) {
         config.memory_bytes >> 20
     );
     match node.tls.as_ref().map(Tls::expiry) {
-        Some(at) if at.has_passed() => log::error!("a TLS certificate expired at {at}: renew it"),
-        Some(at) => log::info!("TLS certificates are valid until {at}"),
+        Some(at) if at.has_passed() => {
+            log::error!(kind = "certificates"; "a TLS certificate expired at {at}: renew it")
+        }
+        Some(at) => log::info!(kind = "certificates"; "TLS certificates are valid until {at}"),
         None => {}
     }
 }

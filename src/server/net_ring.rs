@@ -183,7 +183,7 @@ impl NetRing {
         self.stale += 1;
         // Few log lines, however many there are.
         if self.stale.is_power_of_two() {
-            log::error!("{} completions named no operation under way", self.stale);
+            log::error!(kind = "fault"; "{} completions named no operation under way", self.stale);
         }
     }
 
@@ -492,7 +492,7 @@ impl Drop for NetRing {
         let pinned = self.sends.iter().any(|send| !send.output.pinned.is_empty());
         if self.fills > 0 || pinned {
             // The ring must not outlive the items that its caller frees next.
-            log::error!("the kernel has not released in-flight buffers; exiting");
+            log::error!(kind = "fault"; "the kernel has not released in-flight buffers; exiting");
             std::process::abort();
         }
         let _ = self.queue.submitter().unregister_buf_ring(BUFFER_GROUP);

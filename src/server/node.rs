@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use log::kv::Value;
+
 use super::audit::{AuditEvent, AuditLog};
 use super::clock::Clock;
 use super::doorbell::Doorbell;
@@ -198,10 +200,26 @@ impl Node {
         source: impl Hash,
         line: fmt::Arguments<'_>,
     ) {
+        self.log_fields(level, (kind, source), &[], line);
+    }
+
+    /// The same with fields for programs, whose names stay as they are. None may have a key or a value.
+    pub fn log_fields(
+        &self,
+        level: log::Level,
+        (kind, source): (LogKind, impl Hash),
+        fields: &[(&str, &dyn fmt::Display)],
+        line: fmt::Arguments<'_>,
+    ) {
         let now = self.clock.now();
         // A line below the log level does not use up the allowance.
         if log::log_enabled!(level) && self.log_limiter().admits(kind, source, now) {
-            log::log!(level, "{line}");
+            let fields =
+                fields.iter().map(|(name, value)| (*name, Value::from_dyn_display(*value)));
+            let fields: Vec<_> = fields.chain([("kind", kind.name().into())]).collect();
+            let (fields, mut record) = (fields.as_slice(), log::Record::builder());
+            record.level(level).target(module_path!()).key_values(&fields).args(line);
+            log::logger().log(&record.build());
         }
     }
 
@@ -209,7 +227,7 @@ impl Node {
     pub fn log_withheld(&self) {
         let now = self.clock.now();
         self.log_limiter().summaries(now, |kind, count| {
-            log::warn!("suppressed {count} more log lines about {}", kind.what());
+            log::warn!(kind = "suppressed", about = kind.name(), count; "suppressed {count} more log lines about {}", kind.what());
         });
     }
 
@@ -283,7 +301,7 @@ impl Node {
         );
         let whence = source.map_or("the unix socket".to_owned(), |source| source.to_string());
         let line = format_args!("refused a login from {whence}: {}", why.sentence());
-        self.log(log::Level::Warn, LogKind::Login, source, line);
+        self.log_fields(log::Level::Warn, (LogKind::Login, source), &[("client", &whence)], line);
     }
 
     /// The state of its snapshots, if it takes any.

@@ -42,7 +42,7 @@ fn resident() -> Option<Resident> {
 pub(super) fn forbid_core_dumps() {
     use rustix::process::{Resource, Rlimit, setrlimit};
     if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
-        log::warn!("cannot forbid core dumps, which would hold secrets: {error}");
+        log::warn!(kind = "start"; "cannot forbid core dumps, which would hold secrets: {error}");
     }
 }
 

@@ -46,7 +46,7 @@ impl Reloading {
         if let Some(tls) = &node.tls {
             tls.request_reload();
         } else if node.config.auth_file.is_none() {
-            log::warn!("nothing to reload: there is no --auth-file and no --tls-cert");
+            log::warn!(kind = "reload"; "nothing to reload: there is no --auth-file and no --tls-cert");
         }
     }
 }
@@ -113,9 +113,11 @@ impl Node {
                 let old = self.logins().map(|mut logins| logins.replace(users));
                 drop(old);
                 self.announce_user_news();
-                log::info!("reloaded {path}: {count} users");
+                log::info!(kind = "reload"; "reloaded {path}: {count} users");
             }
-            Err(error) => log::error!("{path} {error}; keeping the previous users"),
+            Err(error) => {
+                log::error!(kind = "reload"; "{path} {error}; keeping the previous users")
+            }
         }
     }
 }

@@ -92,19 +92,19 @@ fn act(signal: i32, earlier: &mut u32, node: &Node, files: &Reloading) {
     let action = HANDLED.into_iter().find(|&(taken, _)| taken == signal).map(|(_, action)| action);
     match action {
         Some(SignalAction::Stop) if *earlier == 0 => {
-            log::info!("{name}: shutting down");
+            log::info!(kind = "signal"; "{name}: shutting down");
             node.leave();
         }
         Some(SignalAction::Stop) => {
-            log::warn!("{name} again: shutting down without waiting for other nodes");
+            log::warn!(kind = "signal"; "{name} again: shutting down without waiting for other nodes");
             node.hurry();
         }
         Some(SignalAction::Reload) => files.request(node),
         Some(SignalAction::Save) => match &node.snapshots {
             Some(snapshots) => _ = snapshots.request(),
-            None => log::warn!("{name} ignored: there is no --snapshot-dir"),
+            None => log::warn!(kind = "signal"; "{name} ignored: there is no --snapshot-dir"),
         },
-        None => log::warn!("{name} ignored"),
+        None => log::warn!(kind = "signal"; "{name} ignored"),
     }
     *earlier += u32::from(action == Some(SignalAction::Stop));
 }

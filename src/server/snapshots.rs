@@ -83,7 +83,7 @@ impl Keeper {
     fn keep(&self, node: &Node) -> Result<(), String> {
         while self.await_occasion(node) {
             if let Err(sentence) = self.attempt(node, false) {
-                log::error!("{sentence}");
+                log::error!(kind = "snapshot"; "{sentence}");
             }
         }
         let _ = self.serving.recv();

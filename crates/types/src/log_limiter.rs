@@ -60,13 +60,15 @@ pub enum LogKind {
     Handshake,
     /// The TLS files were read again.
     Certificates,
+    /// An operator has steered the cluster, or tried to.
+    Operator,
     /// An address has exceeded its quota.
     Quota,
 }
 
 impl LogKind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [LogKind; 17] = [
+    pub const ALL: [LogKind; 18] = [
         LogKind::Refused,
         LogKind::RefusedBy,
         LogKind::Members,
@@ -83,8 +85,33 @@ impl LogKind {
         LogKind::Users,
         LogKind::Handshake,
         LogKind::Certificates,
+        LogKind::Operator,
         LogKind::Quota,
     ];
+
+    /// Its name in the field `kind`, on which programs rely.
+    pub const fn name(self) -> &'static str {
+        match self {
+            LogKind::Refused => "refused",
+            LogKind::RefusedBy => "refused-by",
+            LogKind::Members => "members",
+            LogKind::Gossip => "gossip",
+            LogKind::Link => "link",
+            LogKind::BadFrame => "bad-frame",
+            LogKind::Breaker => "breaker",
+            LogKind::Accept => "accept",
+            LogKind::AcceptNode => "accept-node",
+            LogKind::AcceptAdmin => "accept-admin",
+            LogKind::Subscriber => "subscriber",
+            LogKind::Login => "login",
+            LogKind::Denial => "denial",
+            LogKind::Users => "users",
+            LogKind::Handshake => "handshake",
+            LogKind::Certificates => "certificates",
+            LogKind::Operator => "operator",
+            LogKind::Quota => "quota",
+        }
+    }
 
     /// The subject of the lines, for the line that counts them.
     pub const fn what(self) -> &'static str {
@@ -105,6 +132,7 @@ impl LogKind {
             LogKind::Users => "changed users",
             LogKind::Handshake => "failed TLS handshakes",
             LogKind::Certificates => "reloaded certificates",
+            LogKind::Operator => "requests of operators",
             LogKind::Quota => "exceeded quotas",
         }
     }

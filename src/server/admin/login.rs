@@ -92,7 +92,9 @@ impl Admin {
         self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
         let name = user.name.escape_ascii();
         let line = format_args!("refused {command} of user {name} on the admin port");
-        self.node.log(Level::Warn, LogKind::Denial, &user.name, line);
+        let fields: [(_, &dyn std::fmt::Display); 3] =
+            [("user", &name), ("command", &command), ("reason", &denial.name())];
+        self.node.log_fields(Level::Warn, (LogKind::Denial, &user.name), &fields, line);
         let why = format!("user {name} lacks a right: this needs the rule {rule}");
         HttpResponse::text(HttpStatus::Forbidden, &why)
     }

@@ -103,7 +103,7 @@ impl CoreCluster {
         let mut any = false;
         while let Some(update) = self.next_update() {
             any = true;
-            log::debug!("core {}: {update:?}", self.core);
+            log::debug!(kind = "members"; "core {}: {update:?}", self.core);
             engine.coordinate(now, &mut self.links, |coordinator, turn| match update {
                 CoreUpdate::Link(event) => coordinator.link(event, turn),
                 CoreUpdate::Notice(notice) => coordinator.notice(notice, turn),

@@ -491,7 +491,7 @@ impl ClusterDriver {
     /// Passes an established connection to its core or node link.
     fn met(self: &Rc<Self>, (socket, session): Established, serial: u64) {
         let (peer, core) = (session.peer, session.core);
-        log::debug!("linked with node {}: core {core} with core {}", session.id, peer.core);
+        log::debug!(kind = "link"; "linked with node {}: core {core} with core {}", session.id, peer.core);
         if core != NODE_CORE {
             let link = NewLink { socket, session, serial };
             self.send_to_core(usize::from(core), CoreCommand::Link(link));

@@ -107,7 +107,8 @@ impl CoreState {
         let source = self.client_address(index).ok().flatten();
         let whom = source.map_or("a client that has left".to_owned(), |source| source.to_string());
         let line = format_args!("a TLS handshake with {whom} failed: {why}");
-        self.node.log(Level::Warn, LogKind::Handshake, source, line);
+        let client = source.as_ref().map(|source| ("client", source as &dyn std::fmt::Display));
+        self.node.log_fields(Level::Warn, (LogKind::Handshake, source), client.as_slice(), line);
     }
 
     /// Resumes layers that wait for expensive steps, in order, before others take this turn's.

@@ -250,7 +250,12 @@ impl CoreState {
         self.counters.quota_refusals += 1;
         if let Some(source) = source {
             let line = format_args!("closed a connection from {source}, which is above {flag}");
-            self.node.log(Level::Warn, LogKind::Quota, source, line);
+            self.node.log_fields(
+                Level::Warn,
+                (LogKind::Quota, source),
+                &[("client", &source)],
+                line,
+            );
         }
         OverQuota
     }

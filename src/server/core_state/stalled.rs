@@ -103,7 +103,7 @@ impl CoreState {
         }
         let Watches { unlogged, logged, .. } = &mut self.watches;
         if *unlogged > 0 && self.now.since(*logged) >= LOGGED_EVERY {
-            log::warn!(
+            log::warn!(kind = "stalled", count = *unlogged;
                 "out of connection memory, or half of --memory waits to be read: closed {unlogged} stalled \
                  connections (see --connection-memory)"
             );

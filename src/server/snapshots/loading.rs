@@ -54,7 +54,7 @@ impl Keeper {
                     "{refusal}: remove that snapshot, or start without --snapshot-strict"
                 ));
             }
-            log::warn!("{refusal}: nothing of that snapshot is served");
+            log::warn!(kind = "snapshot"; "{refusal}: nothing of that snapshot is served");
             self.order_all(node, || Order::Forget);
         }
         let level = if generations.is_empty() { log::Level::Info } else { log::Level::Warn };
@@ -154,7 +154,7 @@ impl Reading<'_> {
         let percent = (self.bytes_read.load(Relaxed) * 100 / all).min(100) as u8;
         shared(self.node).state().status.loading_percent = Some(percent);
         if logged.elapsed() >= LOG_EVERY {
-            log::info!("loading {}: {percent} %", self.generation.path.display());
+            log::info!(kind = "snapshot"; "loading {}: {percent} %", self.generation.path.display());
             *logged = Instant::now();
         }
     }

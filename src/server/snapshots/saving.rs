@@ -48,7 +48,7 @@ impl Keeper {
             self.order_all(node, || Order::Abandon);
             let _ = self.directory.discard();
         })?;
-        log::info!(
+        log::info!(kind = "snapshot";
             "saved {} items ({:.1} MiB) in {:.2} s to {}",
             manifest.total(|file| file.summary.items),
             manifest.total(|file| file.bytes) as f64 / f64::from(1 << 20),
@@ -56,7 +56,7 @@ impl Keeper {
             path.display()
         );
         if let Err(error) = self.directory.prune(self.config.keep as usize) {
-            log::warn!(
+            log::warn!(kind = "snapshot";
                 "cannot remove old snapshots from {}: {error}",
                 self.config.directory.display()
             );

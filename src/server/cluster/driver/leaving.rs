@@ -35,9 +35,9 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let limit = config.leave_timeout;
     let before = holdings(&driver).await.unwrap_or_default();
     match driver.node.is_draining() {
-        true => log::info!("draining: this node exits once its items are copied"),
+        true => log::info!(kind = "stop"; "draining: this node exits once its items are copied"),
         false => {
-            log::info!("leaving the cluster: other nodes have {limit:?} to copy this node's items");
+            log::info!(kind = "stop"; "leaving the cluster: other nodes have {limit:?} to copy this node's items");
         }
     }
     let begun = Instant::now();
@@ -56,7 +56,7 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
         }
         if begun.elapsed() >= tell_at {
             tell_at += TELL_EVERY;
-            log::info!("leaving: {}", copied(before, now));
+            log::info!(kind = "stop"; "leaving: {}", copied(before, now));
         }
         let pause = async {
             glommio::timer::sleep(limit.saturating_sub(limited_since.elapsed()).min(COUNT_EVERY))
@@ -66,7 +66,7 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     }
     let (warning, text) = account(config, driver.handed_over.get(), before, now);
     let level = if warning { log::Level::Warn } else { log::Level::Info };
-    log::log!(level, "{text}, after {:.1} s", begun.elapsed().as_secs_f64());
+    log::log!(level, kind = "stop"; "{text}, after {:.1} s", begun.elapsed().as_secs_f64());
     if driver.node.is_draining() && !driver.node.is_hurried() {
         driver.tell_members();
         glommio::timer::sleep(SHOWN_FOR).await;

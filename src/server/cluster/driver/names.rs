@@ -53,7 +53,7 @@ pub(crate) async fn own_address(
             break;
         }
         if attempt.is_multiple_of(REPORT_EVERY) {
-            log::warn!("no cluster yet: {reason}");
+            log::warn!(kind = "members"; "no cluster yet: {reason}");
             let awaits = Some(reason.clone());
             node.set_members(ClusterView { awaits, ..ClusterView::default() }, None);
         }

@@ -14,6 +14,7 @@ use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
 use ringlane_cluster::view::View;
 use ringlane_ring::WEIGHT_MAX;
+use ringlane_types::log_limiter::LogKind;
 
 /// Longest wait for a decision of the members; a change that they put off takes effect later.
 const DECISION_WAIT: Duration = Duration::from_secs(3);
@@ -40,8 +41,12 @@ impl ClusterDriver {
             SteeringCommand::Reweight(weight) => self.reweight(node, *weight).await,
         };
         match &outcome {
-            Ok(text) => log::warn!("operator request: {text}"),
-            Err(text) => log::warn!("operator request refused: {text}"),
+            // What was done is always told.
+            Ok(text) => log::warn!(kind = LogKind::Operator.name(); "operator request: {text}"),
+            Err(text) => {
+                let line = format_args!("operator request refused: {text}");
+                self.node.log(log::Level::Warn, LogKind::Operator, text, line);
+            }
         }
         outcome
     }

@@ -4,6 +4,7 @@
 //! they change, or the user is removed, the connection is closed: what it has subscribed to, watches or waits
 //! for ends with it.
 
+use std::fmt::Display;
 use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -168,7 +169,9 @@ impl CoreState {
         for (Denied { user, command, denial }, count) in self.engine.denials.kept.drain(..) {
             let (name, reason) = (user.name.escape_ascii(), denial.name());
             let line = format_args!("refused {command} of user {name}: no right to the {reason}");
-            self.node.log(Level::Warn, LogKind::Denial, &user.name, line);
+            let fields: [(_, &dyn Display); 3] =
+                [("user", &name), ("command", &command), ("reason", &reason)];
+            self.node.log_fields(Level::Warn, (LogKind::Denial, &user.name), &fields, line);
             let event = AuditEvent { reason, command, user: user.name.clone() };
             self.node.audit().note(event, count, self.now);
         }
@@ -229,7 +232,7 @@ impl CoreState {
     fn note_user_changed(&self, name: &[u8]) {
         let shown = name.escape_ascii();
         let line = format_args!("a client has changed user {shown}, until the file is read again");
-        self.node.log(Level::Warn, LogKind::Users, name, line);
+        self.node.log_fields(Level::Warn, (LogKind::Users, name), &[("user", &shown)], line);
         self.node.announce_user_news();
     }
 }
