@@ -99,6 +99,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
             ADMIN.and(Categories::CONNECTION)
         }
         RespQuery::Config(_) | RespQuery::SetConfig(_) => ADMIN,
+        RespQuery::Monitor(_) => ADMIN,
         RespQuery::Acl(super::resp::AclQuery::WhoAmI) => Categories::SLOW,
         RespQuery::Acl(_) => ADMIN,
         RespQuery::Save(_) => ADMIN,
@@ -112,6 +113,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
         RespQuery::Keys(..) => Categories::KEYSPACE.and(Categories::DANGEROUS),
         RespQuery::SwapDatabases(_) => FLUSH,
         RespQuery::Pop(_) => Categories::BLOCKING,
+        RespQuery::Stalls(_) => ADMIN,
         RespQuery::ItemCount(_) | RespQuery::Scan(..) => Categories::KEYSPACE,
         RespQuery::Cluster(ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..)) => {
             Categories::KEYSPACE
