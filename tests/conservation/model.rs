@@ -417,7 +417,7 @@ fn agrees(expected: &Outcome, outcome: &Outcome) -> bool {
     match (expected, outcome) {
         (_, Outcome::Silent) => true,
         (Outcome::Found { flags, value, .. }, Outcome::Found { flags: told, value: got, .. }) => {
-            flags == told && value == got
+            flags == told && (value == got || is_number(value) && trimmed(got) == &value[..])
         }
         _ => expected == outcome,
     }
@@ -425,6 +425,12 @@ fn agrees(expected: &Outcome, outcome: &Outcome) -> bool {
 
 fn is_number(value: &[u8]) -> bool {
     !value.is_empty() && value.len() <= 20 && value.iter().all(u8::is_ascii_digit)
+}
+
+/// memcached pads a number that has become shorter with blanks.
+fn trimmed(value: &[u8]) -> &[u8] {
+    let end = value.iter().rposition(|&byte| byte != b' ').map_or(0, |at| at + 1);
+    &value[..end]
 }
 
 /// Where and how a value differs from what is expected, and whose it is.
