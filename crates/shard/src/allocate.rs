@@ -280,11 +280,15 @@ impl Shard {
     /// Ensures that the index has room for an item under `hash`. False without memory.
     #[inline]
     pub(super) fn make_index_room(&mut self, hash: KeyHash, now: Instant) -> bool {
-        self.index.has_room() || self.find_index_room(hash, now)
+        self.index.has_room() && self.index.len() < self.items_max
+            || self.find_index_room(hash, now)
     }
 
     #[inline(never)]
     fn find_index_room(&mut self, hash: KeyHash, now: Instant) -> bool {
+        if self.index.len() >= self.items_max && !self.make_item_room(hash, now) {
+            return false;
+        }
         while !self.index.has_overflow() {
             match self.slab.assign_to_index() {
                 Some(page) => self.index.add_overflow_page(self.slab.memory_mut(), page),

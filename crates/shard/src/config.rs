@@ -41,6 +41,21 @@ impl Eviction {
     }
 }
 
+/// How [`Eviction::Lfu`] counts, by the names of Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LfuConfig {
+    /// Each level of an item takes `1 + log_factor / 20` times as many uses as the one before.
+    pub log_factor: u32,
+    /// An item loses a level in about this many minutes: the nearest power of two times 65.5 s. 0 for never.
+    pub decay_minutes: u32,
+}
+
+impl Default for LfuConfig {
+    fn default() -> Self {
+        Self { log_factor: 10, decay_minutes: 2 }
+    }
+}
+
 /// Settings of one shard.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {

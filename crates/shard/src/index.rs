@@ -19,13 +19,18 @@
 //! [`Index::has_room`] is false.
 //!
 //! Buckets are in pages of the slab, so index and items share one memory limit and one resident
-//! set, and a page assigned to the index stays there. Refused: doubling (a pause, or two tables to
+//! set, and a page assigned to the index stays there until the limit is lowered (`shrinking`).
+//! Refused: doubling (a pause, or two tables to
 //! probe for long), and cuckoo or Robin Hood placement (they move items of other buckets, and need
 //! spare room that costs more than the overflow lines).
 
 use super::item::{read_u32, write_u32};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
+
+mod shrinking;
+
+use shrinking::Shrinking;
 
 /// Bytes of one bucket.
 pub(super) const BUCKET_BYTES: usize = 64;
@@ -63,6 +68,7 @@ pub(super) struct Index {
     /// Chains of [`CHAIN_BUCKETS_MAX`] lines.
     longest_chains: u32,
     scratch: Vec<(u16, ItemRef)>,
+    shrinking: Shrinking,
 }
 
 impl Index {
@@ -82,6 +88,7 @@ impl Index {
             overflow_used: 0,
             longest_chains: 0,
             scratch: Vec::with_capacity(CHAIN_BUCKETS_MAX as usize * ENTRIES),
+            shrinking: Shrinking::default(),
         }
     }
 
@@ -96,6 +103,7 @@ impl Index {
         self.overflow_free_count = 0;
         self.overflow_used = 0;
         self.longest_chains = 0;
+        self.overflow_pages.append(&mut std::mem::take(&mut self.shrinking).retired);
         let first = self.segments[0];
         // The others are zeroed as the index grows into them.
         memory[first..first + BUCKETS_MIN as usize * BUCKET_BYTES].fill(0);
@@ -122,7 +130,7 @@ impl Index {
 
     /// Number of pages of the index.
     pub(super) fn page_count(&self) -> usize {
-        self.segments.len() + self.overflow_pages.len()
+        self.segments.len() + self.overflow_pages.len() + self.shrinking.retired.len()
     }
 
     #[inline(always)]
@@ -373,6 +381,10 @@ impl Index {
         hash_of: impl Fn(&[u8], ItemRef) -> KeyHash,
         prefetch: impl Fn(&[u8], ItemRef),
     ) {
+        if self.is_retiring() && !self.has_overflow_for_chain() {
+            // The lines that it frees may not be used again.
+            return;
+        }
         let low = self.bucket_offset(self.bucket_count & self.low_mask);
         let high = self.bucket_offset(self.bucket_count);
         let mut scratch = std::mem::take(&mut self.scratch);
@@ -441,6 +453,9 @@ impl Index {
     }
 
     fn free_overflow(&mut self, memory: &mut [u8], bucket: usize) {
+        if self.is_retiring() && self.is_retired(bucket) {
+            return;
+        }
         memory[bucket..bucket + BUCKET_BYTES].fill(0);
         write_u32(memory, bucket + OVERFLOW_AT, self.overflow_free);
         self.overflow_free = (bucket / BUCKET_BYTES) as u32;

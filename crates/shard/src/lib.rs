@@ -14,6 +14,7 @@
 
 pub mod counters;
 
+mod adaptation;
 mod allocate;
 mod arithmetic;
 mod changes;
@@ -52,7 +53,7 @@ mod value;
 
 pub use changes::{Cause, ShardChange};
 pub use collection::LongCall;
-pub use config::{Eviction, ShardConfig};
+pub use config::{Eviction, LfuConfig, ShardConfig};
 pub use evicted::EvictedItem;
 pub use loading::LoadOutcome;
 pub use pages::ReassignOutcome;
@@ -68,7 +69,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::prefetch::prefetch;
-use allocate::RESERVE_FROM_PAGES;
+use adaptation::Adaptation;
 use collection::Collections;
 use counters::Counters;
 use eviction::Policy;
@@ -97,6 +98,11 @@ use ttl_wheel::TtlWheel;
 pub const MEMORY_BYTES_MAX: u64 = (32 << 30) - (1 << 20);
 /// Minimum memory of one shard: 16 pages of 64 KiB.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
+
+/// The lowest limit of a shard that began with `memory_bytes`, which have decided the size of its pages.
+pub fn memory_limit_min(memory_bytes: u64) -> u64 {
+    MEMORY_BYTES_MIN.max(4 * u64::from(slab::page_bytes_for(memory_bytes)))
+}
 
 /// Bytes before the value part in a piece of a chained value.
 const PIECE_HEADER_BYTES: usize = 16;
@@ -181,6 +187,11 @@ pub struct Shard {
     /// Pages kept free for classes that have none, and for the index.
     reserve_pages: u32,
     page_cursor: u32,
+    /// Most items; `u64::MAX` for as many as fit.
+    items_max: u64,
+    eviction: Eviction,
+    /// What is left to do since settings have changed.
+    adaptation: Option<Box<Adaptation>>,
 }
 
 impl Shard {
@@ -206,8 +217,7 @@ impl Shard {
         let first = slab.assign_to_index().expect("there are at least 16 pages");
         let class_count = slab.classes.len();
         let mut policy = Policy::new(config.eviction, class_count, hash_secret.seed(core.into()));
-        let keeps_reserve = policy.evicts() && slab.page_count() >= RESERVE_FROM_PAGES;
-        Shard {
+        let mut shard = Shard {
             has_work: false,
             index: Index::new(first, slab.page_bytes()),
             wheel: TtlWheel::new(),
@@ -240,10 +250,15 @@ impl Shard {
             ready_bytes: usize::MAX,
             awaits_memory: false,
             work: 0,
-            reserve_pages: if keeps_reserve { 1 + slab.page_count() / 512 } else { 0 },
+            reserve_pages: 0,
             page_cursor: 0,
+            items_max: u64::MAX,
+            eviction: config.eviction,
+            adaptation: None,
             slab,
-        }
+        };
+        shard.size_reserve();
+        shard
     }
 
     /// Gives items that functions create without a TTL this one. Other operations say themselves when

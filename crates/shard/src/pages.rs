@@ -79,26 +79,19 @@ impl Shard {
             return true;
         }
         self.split_buckets(budget.min(8));
+        let mut adapting = self.adaptation.is_some() && self.adapt(now, &mut budget);
         if self.drain.is_none() {
             self.plan_drain(now);
         }
         if self.drain.is_some() {
+            let moved = self.counters.slabs_moved;
             self.drain_some(now, &mut budget);
+            // On the way to a lower limit the next page follows at once.
+            adapting |= self.adaptation.is_some() && self.counters.slabs_moved > moved;
         }
         self.free_removed(&mut budget);
         let reclaiming = self.reclaim_flushed(&mut budget);
-        reclaiming || budget == 0 || self.drain.is_some() || self.has_removed()
-    }
-
-    /// Changes the memory limit; a lower one applies at once to new pages and gradually to pages in
-    /// use. False if the limit is below 1 MiB or above the shard's initial memory.
-    pub fn set_memory_limit(&mut self, bytes: u64) -> bool {
-        let pages = bytes / self.slab.page_bytes() as u64;
-        if bytes < super::MEMORY_BYTES_MIN || pages > self.slab.page_count() as u64 {
-            return false;
-        }
-        self.slab.set_pages_max(pages as u32);
-        true
+        adapting || reclaiming || budget == 0 || self.drain.is_some() || self.has_removed()
     }
 
     /// Requests that a page of class number `from` (-1 for any) be given to class number `to`. As
@@ -139,6 +132,11 @@ impl Shard {
 
     #[inline(never)]
     fn drain_for_reserve(&mut self, now: Instant) {
+        // Reaching a lower limit is long work, which must not make every store slow.
+        let beyond = |drain: Drain| drain.page >= self.slab.pages_max();
+        if self.slab.is_over_limit() || self.drain.is_some_and(beyond) {
+            return;
+        }
         if self.drain.is_none() {
             self.plan_drain(now);
         }
@@ -147,7 +145,7 @@ impl Shard {
 
     /// Starts draining a page if one is needed.
     fn plan_drain(&mut self, now: Instant) {
-        let over_limit = self.slab.pages_in_use() > self.slab.pages_max();
+        let over_limit = self.slab.is_over_limit();
         let index_needs = self.index.wants_split() && self.index.needs_segment()
             || self.index.is_short() && self.index.len() > 0 && self.index.overflow_used() > 0;
         let free = self.slab.pages_free();
@@ -238,17 +236,28 @@ impl Shard {
         true
     }
 
-    /// Starts draining the page of `class` with the fewest items and nothing held.
-    fn start_drain_of(&mut self, class: u8, to: Option<u8>, evict_age: u64) -> bool {
+    /// Starts draining the page of `class` with the fewest items and nothing held; while too many are in use, its
+    /// last one beyond the limit.
+    pub(super) fn start_drain_of(&mut self, class: u8, to: Option<u8>, evict_age: u64) -> bool {
+        let beyond = if self.slab.is_over_limit() { self.slab.pages_max() } else { u32::MAX };
+        let cost = |page: u32| match page >= beyond {
+            true => -i64::from(page),
+            false => self.slab.page(page).used.into(),
+        };
         let pages = self.slab.classes[class as usize].pages.iter();
         let page = pages
             .copied()
             .filter(|&page| self.slab.page(page).held == 0)
-            .min_by_key(|&page| self.slab.page(page).used);
+            .min_by_key(|&page| cost(page));
         let Some(page) = page else { return false };
+        self.start_drain(page, to, evict_age);
+        true
+    }
+
+    /// Starts draining `page`, which holds nothing.
+    pub(super) fn start_drain(&mut self, page: u32, to: Option<u8>, evict_age: u64) {
         self.slab.start_drain(page);
         self.drain = Some(Drain { page, chunk: 0, to, evict_age });
-        true
     }
 
     /// Empties part of the page being drained, at most `budget` chunks.

@@ -216,7 +216,7 @@ impl Shard {
     ///
     /// Walks the index in the order of its buckets at the beginning: an item that moves in memory
     /// stays in its bucket, and one whose bucket is split meanwhile is found in the resulting
-    /// buckets. So each record that stays is visited once; only if the index grows to more than
+    /// buckets; of a bucket that was merged, the part that it had is visited. So each record that stays is visited once; only if the index grows to more than
     /// four times its size within one scan, some are visited again.
     pub fn scan_records(
         &self,
@@ -225,18 +225,17 @@ impl Shard {
         now: Instant,
         mut show: impl FnMut(Key<'_>, StoredRecord<'_>),
     ) -> Option<u64> {
-        let (memory, buckets) = (self.slab.memory(), self.index.bucket_count());
-        self.scan_buckets(cursor, count, |bucket| {
+        let memory = self.slab.memory();
+        self.scan_buckets(cursor, count, |place| {
             let mut shown = 0;
-            self.index.visit_bucket(memory, bucket, |item| {
-                let head = Head::read(memory, item);
+            self.visit_place(place, |head| {
                 if let Some(kept) = self.stored_record(&head, now) {
                     show(head.full_key(memory), kept);
                     shown += 1;
                 }
             });
             let Some(tombstones) = &self.tombstones else { return shown };
-            tombstones.table.visit_bucket((bucket, buckets), |bytes, hash, tombstone| {
+            tombstones.table.visit_bucket(place, |bytes, hash, tombstone| {
                 if let Some(kept) = self.deletion(hash, tombstone, now) {
                     show(Key { database: hash.database(), bytes }, kept);
                     shown += 1;
@@ -247,15 +246,17 @@ impl Shard {
     }
 
     /// Visits buckets from `cursor` on, whose items are being loaded, until the visits have returned `count`
-    /// together or have long found nothing. Returns where to go on.
+    /// together or have long found nothing. Returns where to go on. A bucket is named with the number of
+    /// buckets among which it is one, for [`Shard::visit_place`].
     pub(super) fn scan_buckets(
         &self,
         cursor: u64,
         count: usize,
-        mut visit: impl FnMut(u32) -> usize,
+        mut visit: impl FnMut((u32, u32)) -> usize,
     ) -> Option<u64> {
         let buckets = self.index.bucket_count();
-        let mut walk = Walk::from_cursor(cursor, buckets);
+        let mut walk = Walk::from_cursor(cursor, buckets, self.index.buckets_most());
+        let is_merged = walk.buckets > buckets;
         let memory = self.slab.memory();
         let mut shown = 0;
         for _ in 0..count.max(1) * BUCKETS_PER_RECORD {
@@ -266,11 +267,25 @@ impl Shard {
                 self.index.visit_bucket(memory, bucket, |item| {
                     prefetch(&memory[item::offset(item)]);
                 });
-                shown += visit(bucket);
+                shown +=
+                    visit(if is_merged { (walk.bucket, walk.buckets) } else { (bucket, buckets) });
             }
             walk.bucket += 1;
         }
         (walk.bucket < walk.buckets).then(|| walk.to_cursor())
+    }
+
+    /// Visits the items of `bucket` in an index of `buckets`, which are as many as it has now, or more.
+    #[inline]
+    pub(super) fn visit_place(&self, (bucket, buckets): (u32, u32), mut visit: impl FnMut(Head)) {
+        let (memory, now) = (self.slab.memory(), self.index.bucket_count());
+        self.index.visit_bucket(memory, bucket_among(now, bucket), |item| {
+            let head = Head::read(memory, item);
+            if buckets == now || bucket_among(buckets, self.hash_of(&head).bucket_bits()) == bucket
+            {
+                visit(head);
+            }
+        });
     }
 
     /// The cursor of [`Shard::scan_records`] after this share of the walk, in 2^32ths.
@@ -325,12 +340,12 @@ struct Walk {
 }
 
 impl Walk {
-    fn from_cursor(cursor: u64, buckets_now: u32) -> Self {
+    fn from_cursor(cursor: u64, buckets_now: u32, buckets_most: u32) -> Self {
         let began = (cursor >> 31) as u32;
         // Buckets may have been split so often that following them is too much work. From here on
-        // walk the current ones: the remaining items are in none before this. Their number never
-        // decreases, whatever an untrusted cursor claims.
-        let followed = buckets_now / SPLITS_FOLLOWED < began && began <= buckets_now;
+        // walk the current ones: the remaining items are in none before this. There were never
+        // more than the index knows, whatever an untrusted cursor claims.
+        let followed = buckets_now / SPLITS_FOLLOWED < began && began <= buckets_most;
         let buckets = if followed { began } else { buckets_now };
         Self { buckets, bucket: cursor as u32 & (u32::MAX >> 1) }
     }
@@ -342,8 +357,10 @@ impl Walk {
     /// The current buckets of the items in the initial bucket.
     fn where_now(self, buckets_now: u32) -> impl Iterator<Item = u32> {
         let round = 1 << self.buckets.ilog2();
+        let merged = (self.bucket >= buckets_now).then(|| bucket_among(buckets_now, self.bucket));
         (self.bucket..buckets_now)
             .step_by(round)
             .filter(move |&bucket| bucket_among(self.buckets, bucket) == self.bucket)
+            .chain(merged)
     }
 }

@@ -24,7 +24,7 @@ impl Shard {
         let entry = self.index.entry_of(memory, hash, head.item).expect("a live item is indexed");
         self.index.remove(self.slab.memory_mut(), hash, entry);
         if reason == RemovalReason::Evicted {
-            self.policy.evicted(hash, self.index.len(), self.slab.memory().len());
+            self.policy.evicted(hash, self.index.len(), self.slab.limit_bytes());
         }
         self.release(head, reason);
     }

@@ -74,10 +74,9 @@ impl Shard {
         mut show: impl FnMut(SizedItem<'_>),
     ) -> Option<u64> {
         let (memory, view) = (self.slab.memory(), self.view(now));
-        self.scan_buckets(cursor, count, |bucket| {
+        self.scan_buckets(cursor, count, |place| {
             let mut seen = 0;
-            self.index.visit_bucket(memory, bucket, |item| {
-                let head = Head::read(memory, item);
+            self.visit_place(place, |head| {
                 seen += 1;
                 if !view.is_dead(&head) {
                     show(SizedItem {

@@ -13,6 +13,8 @@ use super::classes::ClassTable;
 use super::item::{self, item_at, offset};
 use ringlane_types::request::ItemRef;
 
+mod limit;
+
 /// `Page::class` of a free page.
 pub(super) const CLASS_FREE: u8 = 255;
 /// `Page::class` of a page that holds index buckets.
@@ -70,13 +72,19 @@ pub(super) struct Slab {
     /// Offset of page 0, so that pages begin on a cache line; below [`LINE_BYTES`].
     base: usize,
     page_shift: u32,
-    page_class: Box<[u8]>,
-    pages: Box<[Page]>,
-    /// Freed pages, most recently used last.
+    /// Of all pages that the limit has ever allowed.
+    page_class: Vec<u8>,
+    pages: Vec<Page>,
+    /// Freed pages within the limit, most recently used last.
     free_pages: Vec<u32>,
+    /// Freed pages beyond the limit that the kernel has not got back yet.
+    surplus: Vec<u32>,
+    /// Freed pages that may be used again while too many are in use, and how many at most.
+    spare: u32,
+    spare_max: u32,
     /// First unused page.
     untouched: u32,
-    /// Maximum pages in use.
+    /// Maximum pages in use. Those with lower numbers are within the limit.
     pages_max: u32,
     pages_in_use: u32,
     pub(super) classes: Vec<Class>,
@@ -86,6 +94,11 @@ pub(super) struct Slab {
 impl Slab {
     /// Memory of `memory_bytes`, rounded down to whole pages.
     pub(super) fn new(memory_bytes: u64) -> Self {
+        Self::with_room(memory_bytes, memory_bytes)
+    }
+
+    /// The same with addresses for `room_bytes`, to which the limit can rise.
+    pub(super) fn with_room(memory_bytes: u64, room_bytes: u64) -> Self {
         let page_bytes = page_bytes_for(memory_bytes);
         let page_count = (memory_bytes / page_bytes as u64) as usize;
         let table = ClassTable::new(page_bytes, page_count < 256);
@@ -102,16 +115,20 @@ impl Slab {
             })
             .collect();
         // `vec!` of zeros requests zeroed memory from the allocator and writes nothing.
-        let memory = vec![0; page_count * page_bytes as usize + LINE_BYTES].into_boxed_slice();
+        let room_pages = page_count.max((room_bytes / page_bytes as u64) as usize);
+        let memory = vec![0; room_pages * page_bytes as usize + LINE_BYTES].into_boxed_slice();
         let base = memory.as_ptr().align_offset(LINE_BYTES);
         assert!(base < LINE_BYTES && base.is_multiple_of(8), "the allocator aligns to 8 bytes");
         Self {
             memory,
             base,
             page_shift: page_bytes.trailing_zeros(),
-            page_class: vec![CLASS_FREE; page_count].into_boxed_slice(),
-            pages: vec![UNUSED_PAGE; page_count].into_boxed_slice(),
+            page_class: vec![CLASS_FREE; page_count],
+            pages: vec![UNUSED_PAGE; page_count],
             free_pages: Vec::with_capacity(page_count),
+            surplus: Vec::new(),
+            spare: 0,
+            spare_max: 0,
             untouched: 0,
             pages_max: page_count as u32,
             pages_in_use: 0,
@@ -142,7 +159,7 @@ impl Slab {
 
     /// Whether the next page to be used ends within the first `bytes` bytes, or was used before.
     pub(super) fn is_next_page_within(&self, bytes: usize) -> bool {
-        let used_before = !self.free_pages.is_empty() || self.untouched == self.page_count();
+        let used_before = !self.free_pages.is_empty() || self.untouched >= self.pages_max;
         used_before || self.page_start(self.untouched + 1) <= bytes
     }
 
@@ -152,9 +169,9 @@ impl Slab {
         &mut self.memory[touched..]
     }
 
-    /// Total number of pages.
+    /// Number of pages that are within the limit, or may still be in use beyond it.
     pub(super) fn page_count(&self) -> u32 {
-        self.pages.len() as u32
+        self.pages_max.max(self.untouched)
     }
 
     pub(super) fn pages_in_use(&self) -> u32 {
@@ -163,11 +180,6 @@ impl Slab {
 
     pub(super) fn pages_max(&self) -> u32 {
         self.pages_max
-    }
-
-    /// Changes the maximum pages in use; pages beyond it have to be drained.
-    pub(super) fn set_pages_max(&mut self, pages_max: u32) {
-        self.pages_max = pages_max.min(self.page_count());
     }
 
     /// Pages available now.
@@ -229,7 +241,7 @@ impl Slab {
             && start / chunk_bytes < self.page(page).fresh as usize
     }
 
-    fn page_start(&self, page: u32) -> usize {
+    pub(super) fn page_start(&self, page: u32) -> usize {
         self.base + ((page as usize) << self.page_shift)
     }
 
@@ -355,15 +367,15 @@ impl Slab {
     }
 
     fn take_page(&mut self, class: u8) -> Option<u32> {
-        if self.pages_free() == 0 {
-            return None;
-        }
-        let number = self.free_pages.pop().or_else(|| {
-            (self.untouched < self.page_count()).then(|| {
+        let number = if self.pages_free() == 0 {
+            self.take_spare()?
+        } else {
+            // Fewer are in use than the limit has, so one of those is free.
+            self.free_pages.pop().unwrap_or_else(|| {
                 self.untouched += 1;
                 self.untouched - 1
             })
-        })?;
+        };
         self.pages_in_use += 1;
         self.page_class[number as usize] = class;
         self.pages[number as usize] = UNUSED_PAGE;
@@ -388,7 +400,9 @@ impl Slab {
         self.page_class[number as usize] = CLASS_FREE;
         self.pages[number as usize] = UNUSED_PAGE;
         self.pages_in_use -= 1;
-        self.free_pages.push(number);
+        self.spare = self.spare_max.min(self.spare + 1);
+        let list = if number < self.pages_max { &mut self.free_pages } else { &mut self.surplus };
+        list.push(number);
     }
 
     fn hide(&mut self, number: u32, class: u8) {

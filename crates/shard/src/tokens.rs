@@ -135,7 +135,7 @@ impl Shard {
             self.tokens.by_owner.remove(&former);
         }
         let replaces = current.is_some_and(|current| self.tokens.by_owner.contains_key(&current));
-        if !replaces && self.tokens.by_owner.len() >= self.slab.memory().len() / BYTES_PER_TOKEN {
+        if !replaces && self.tokens.by_owner.len() >= self.slab.limit_bytes() / BYTES_PER_TOKEN {
             if !self.policy.evicts() {
                 return false;
             }

@@ -171,6 +171,11 @@ impl Shard {
         }
     }
 
+    /// Whether tombstones need all buckets that the index has.
+    pub(super) fn tombstones_need_buckets(&self) -> bool {
+        self.tombstone_count() > u64::from(self.index.bucket_count() - 1) * TOMBSTONES_PER_BUCKET
+    }
+
     fn make_way_for_tombstones(&mut self) {
         let room = u64::from(self.index.bucket_count()) * TOMBSTONES_PER_BUCKET;
         if self.tombstone_count() > room && !self.index.needs_segment() {

@@ -12,54 +12,76 @@
 use super::frequency::{self, FREQUENCY_MASK};
 use super::sweep::{Order, Random, Sweep};
 use super::{EvictionView, Head};
-use crate::item;
+use crate::{LfuConfig, item};
 use ringlane_types::time::Instant;
 
-/// A level is lost after 2^14 units of 8 ms, 131 s.
-const PERIOD_BITS: u32 = 14;
+/// A minute is about 2^13 units of 8 ms.
+const MINUTE_BITS: u32 = 13;
+/// A period of 199 days: as good as never.
+const PERIOD_BITS_MAX: u32 = 31;
 
-/// The probability of going from each level to the next: (2/3)^level, in units of 2^-32.
-const RISES: [u32; FREQUENCY_MASK as usize + 1] = rises();
+/// The probability of going from each level to the next, in units of 2^-32: by default (2/3)^level.
+type Rises = [u32; FREQUENCY_MASK as usize + 1];
 
-const fn rises() -> [u32; FREQUENCY_MASK as usize + 1] {
+fn rises(log_factor: u32) -> Rises {
     let mut chances = [u32::MAX; FREQUENCY_MASK as usize + 1];
-    let mut level = 1;
-    while level < FREQUENCY_MASK as usize {
-        chances[level] = (chances[level - 1] as u64 * 2 / 3) as u32;
-        level += 1;
+    for level in 1..FREQUENCY_MASK as usize {
+        chances[level] = (u64::from(chances[level - 1]) * 20 / (20 + u64::from(log_factor))) as u32;
     }
     // There is no level above the last.
     chances[FREQUENCY_MASK as usize] = 0;
     chances
 }
 
-/// What is left now of the level in an access time.
-#[inline]
-pub(super) fn level(accessed: u32, now: Instant) -> u32 {
-    let periods = (item::stamp(now) >> PERIOD_BITS).wrapping_sub(accessed >> PERIOD_BITS);
-    frequency::of(accessed).saturating_sub(periods & (u32::MAX >> PERIOD_BITS))
+/// The order in which levels run down.
+#[derive(PartialEq, Eq)]
+pub(crate) struct LevelRunsDown {
+    /// A level is lost after 2 to the power of this, in units of 8 ms.
+    period_bits: u32,
 }
 
-/// The order in which levels run down.
-pub(crate) struct LevelRunsDown;
+impl LevelRunsDown {
+    fn every(minutes: u32) -> Self {
+        // Half as much again, rounded down, is about the nearest power of two.
+        let doublings = (u64::from(minutes) * 3 / 2).checked_ilog2().unwrap_or(PERIOD_BITS_MAX);
+        Self { period_bits: (MINUTE_BITS + doublings).min(PERIOD_BITS_MAX) }
+    }
+}
+
+impl Default for LevelRunsDown {
+    fn default() -> Self {
+        Self::every(LfuConfig::default().decay_minutes)
+    }
+}
 
 impl Order for LevelRunsDown {
     #[inline]
-    fn place(view: &EvictionView<'_>, head: &Head) -> u64 {
+    fn place(&self, view: &EvictionView<'_>, head: &Head) -> u64 {
         let used = (view.now.as_millis() >> 3) - u64::from(view.age(head));
-        used + (u64::from(frequency::of(head.accessed)) << PERIOD_BITS)
+        used + (u64::from(frequency::of(head.accessed)) << self.period_bits)
     }
 }
 
 /// Frequency per slab class.
 pub(crate) struct Lfu {
     sweep: Sweep<LevelRunsDown>,
+    rises: Box<Rises>,
     random: Random,
 }
 
 impl Lfu {
     pub(super) fn new(class_count: usize, seed: u64) -> Self {
-        Self { sweep: Sweep::new(class_count, seed), random: Random::new(!seed) }
+        let rises = Box::new(rises(LfuConfig::default().log_factor));
+        Self { sweep: Sweep::new(class_count, seed), rises, random: Random::new(!seed) }
+    }
+
+    /// Counts like this from now on. Items keep their levels.
+    pub(crate) fn configure(&mut self, config: LfuConfig) {
+        *self.rises = rises(config.log_factor);
+        let order = LevelRunsDown::every(config.decay_minutes);
+        if order != *self.sweep.order() {
+            self.sweep.reorder(order);
+        }
     }
 
     pub(super) fn victim(&mut self, view: &EvictionView<'_>, class: u8) -> Option<Head> {
@@ -70,10 +92,18 @@ impl Lfu {
         self.random.old_age(view, class)
     }
 
+    /// What is left now of the level in an access time.
+    #[inline]
+    pub(super) fn level(&self, accessed: u32, now: Instant) -> u32 {
+        let bits = self.sweep.order().period_bits;
+        let periods = (item::stamp(now) >> bits).wrapping_sub(accessed >> bits);
+        frequency::of(accessed).saturating_sub(periods & (u32::MAX >> bits))
+    }
+
     /// The access time after a use of an item.
     pub(super) fn used(&mut self, accessed: u32, now: Instant) -> u32 {
-        let level = level(accessed, now);
-        let rises = self.random.next() < RISES[level as usize];
+        let level = self.level(accessed, now);
+        let rises = self.random.next() < self.rises[level as usize];
         frequency::with(now, level + u32::from(rises))
     }
 }
@@ -106,7 +136,7 @@ mod tests {
         for pair in levels.windows(2).skip(2) {
             assert!((2.8..3.9).contains(&(pair[1] - pair[0])), "{levels:?}");
         }
-        assert!(RISES[30] > 0 && RISES[31] == 0, "the last level is reached and not left");
+        assert!(rises(10)[30] > 0 && rises(10)[31] == 0, "the last level is reached and not left");
     }
 
     #[test]
@@ -118,5 +148,17 @@ mod tests {
         assert!((20..=21).contains(&level(&mut lfu, 0)));
         assert!((9..=12).contains(&level(&mut lfu, 10 * 131)));
         assert_eq!(level(&mut lfu, 30 * 131), 1, "it begins anew");
+    }
+
+    #[test]
+    fn counting_and_forgetting_follow_the_settings() {
+        let mut lfu = Lfu::new(1, 3);
+        lfu.configure(LfuConfig { log_factor: 0, decay_minutes: 0 });
+        let used = (0..20).fold(frequency::with(START, 0), |seen, _| lfu.used(seen, START));
+        assert_eq!(frequency::of(used), 20, "every use counts");
+        let later = START.after(Duration::from_secs(10 * 66));
+        assert_eq!(frequency::of(lfu.used(used, later)), 21, "and none is forgotten");
+        lfu.configure(LfuConfig { log_factor: 0, decay_minutes: 1 });
+        assert!((10..=11).contains(&frequency::of(lfu.used(used, later))));
     }
 }

@@ -11,11 +11,12 @@ use crate::item::{self, Head};
 pub(crate) type Lru = Sweep<LastUse>;
 
 /// The order of the last use.
+#[derive(Default)]
 pub(crate) struct LastUse;
 
 impl Order for LastUse {
     #[inline]
-    fn place(view: &EvictionView<'_>, head: &Head) -> u64 {
+    fn place(&self, view: &EvictionView<'_>, head: &Head) -> u64 {
         (view.now.as_millis() >> 3) - u64::from(view.age(head))
     }
 }

@@ -127,7 +127,7 @@ impl Policy {
     /// How often an item was used lately, on the policy's own scale; `None` if it does not go by that.
     pub(super) fn frequency(&self, accessed: u32, now: Instant) -> Option<u32> {
         match self {
-            Policy::Lfu(_) => Some(lfu::level(accessed, now)),
+            Policy::Lfu(lfu) => Some(lfu.level(accessed, now)),
             Policy::S3Fifo(_) => Some(accessed & s3fifo::DEGREE_MAX),
             _ => None,
         }
@@ -188,6 +188,11 @@ impl Policy {
             Policy::S3Fifo(_) => S3Fifo::moved(accessed),
             _ => accessed,
         }
+    }
+
+    /// The access time of an item that another policy has left, or this one since: no uses are known.
+    pub(super) fn adopted(&self, accessed: u32) -> u32 {
+        self.moved(accessed & !self.frequency_mask())
     }
 
     /// Takes the access times changed by the search for a victim, or by a new item.

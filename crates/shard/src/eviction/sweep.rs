@@ -11,8 +11,6 @@
 //! is not derived from the sweep itself: after a bulk load neighbours in memory are alike, and the
 //! local sample would be misleading.
 
-use std::marker::PhantomData;
-
 use arrayvec::ArrayVec;
 
 use super::{ChunkState, EvictionView};
@@ -37,18 +35,18 @@ const RENEW_EVERY: u32 = 64;
 pub(super) const LAST: u64 = u64::MAX;
 
 /// The order of eviction.
-pub(crate) trait Order {
+pub(crate) trait Order: Default {
     /// The item's rank: the lowest is evicted first. It must not depend on the current time, so
     /// that ranks of different times can be compared. [`LAST`] is evicted only if nothing else is
     /// found.
-    fn place(view: &EvictionView<'_>, head: &Head) -> u64;
+    fn place(&self, view: &EvictionView<'_>, head: &Head) -> u64;
 }
 
 /// Evicts from the lower end of an order, per slab class.
 pub(crate) struct Sweep<O> {
     classes: Vec<Class>,
     random: Random,
-    order: PhantomData<O>,
+    order: O,
 }
 
 #[derive(Default)]
@@ -67,8 +65,18 @@ impl<O: Order> Sweep<O> {
         Self {
             classes: (0..class_count).map(|_| Class::default()).collect(),
             random: Random::new(seed),
-            order: PhantomData,
+            order: O::default(),
         }
+    }
+
+    /// Evicts in another order from now on.
+    pub(super) fn reorder(&mut self, order: O) {
+        self.order = order;
+        self.classes.iter_mut().for_each(|class| class.samples.clear());
+    }
+
+    pub(super) fn order(&self) -> &O {
+        &self.order
     }
 
     pub(super) fn victim(&mut self, view: &EvictionView<'_>, class: u8) -> Option<Head> {
@@ -88,7 +96,7 @@ impl<O: Order> Sweep<O> {
                 ChunkState::Dead(head) => return Some(head),
                 ChunkState::Live(head) if owners.skips(chunk, &head, &mut round) => continue,
                 ChunkState::Live(head) => {
-                    let place = O::place(view, &head);
+                    let place = self.order.place(view, &head);
                     if place <= state.cutoff && place != LAST {
                         return Some(head);
                     }
@@ -126,7 +134,7 @@ impl<O: Order> Sweep<O> {
             match self.random.item(view, class) {
                 None => return,
                 Some(ChunkState::Live(head)) => {
-                    state.samples[state.next_sample] = O::place(view, &head);
+                    state.samples[state.next_sample] = self.order.place(view, &head);
                     state.next_sample = (state.next_sample + 1) % SAMPLES;
                 }
                 Some(_) => {}

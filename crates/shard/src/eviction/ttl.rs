@@ -6,11 +6,12 @@ use super::sweep::{LAST, Order, Random, Sweep};
 use crate::item::{HAS_TTL, Head};
 
 /// The order of the deadline.
+#[derive(Default)]
 pub(crate) struct NearestDeadline;
 
 impl Order for NearestDeadline {
     #[inline]
-    fn place(view: &EvictionView<'_>, head: &Head) -> u64 {
+    fn place(&self, view: &EvictionView<'_>, head: &Head) -> u64 {
         if !head.has(HAS_TTL) {
             return LAST;
         }

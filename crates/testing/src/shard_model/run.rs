@@ -100,6 +100,9 @@ impl Pair<'_> {
                 let budget = 1 + input.byte() as u32 * 8;
                 self.shard.maintain(self.now, budget);
                 // What was never used may be given back, after which it is zeroes.
+                while let Some(memory) = self.shard.take_surplus() {
+                    memory.fill(0);
+                }
                 self.shard.untouched_mut().fill(0);
             }
             24 => {
