@@ -7,7 +7,7 @@ use std::error::Error;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use cli::{Command, Resolution};
+use cli::{Command, ConfigFile, Resolution};
 use ringlane::config::describe::describe;
 use ringlane::config::{Config, LogFormat, LogLevel};
 use ringlane::server::host::HostFacts;
@@ -19,9 +19,9 @@ use ringlane::server::{ServerError, preflight};
 fn main() -> ExitCode {
     let mut format = LogFormat::Text;
     let outcome = match cli::read(std::env::args_os()) {
-        Ok(Command::Serve(resolution)) => {
+        Ok(Command::Serve(resolution, file)) => {
             format = resolution.config.log_format;
-            serve(resolution)
+            serve(resolution, file)
         }
         Ok(Command::Check(resolution, host)) => check(&resolution, &host),
         Ok(Command::Print(text)) => {
@@ -48,9 +48,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn serve(Resolution { config, notes }: Resolution) -> Result<(), Box<dyn Error>> {
+fn serve(
+    Resolution { config, notes }: Resolution,
+    file: Option<Box<ConfigFile>>,
+) -> Result<(), Box<dyn Error>> {
     // Before anything that takes time: a signal during startup is neither lost nor fatal.
-    let signals = Signals::install().map_err(ServerError::Signals)?;
+    let mut signals = Signals::install().map_err(ServerError::Signals)?;
+    if let Some(file) = file {
+        signals.read_on_hangup(file);
+    }
     let log = start_log(config.log, config.log_format)?;
     let outcome = run(config, &notes, signals, &log);
     log.flush_within_patience();

@@ -15,6 +15,8 @@ mod memory;
 mod monitoring;
 #[path = "admin/pages.rs"]
 mod pages;
+#[path = "admin/settings.rs"]
+mod settings;
 #[path = "admin/slow_log.rs"]
 mod slow_log;
 #[path = "admin/stalls.rs"]

@@ -138,7 +138,7 @@ fn signals_that_ask_for_the_end_end_it_in_order() {
 fn signals_that_ask_for_what_it_does_not_offer_do_not_end_it() {
     let mut node = Node::start(&scratch("ignored"));
     let ignored = "SIGUSR2 ignored: there is no --snapshot-dir";
-    let nothing_to_read = "nothing to reload: there is no --auth-file";
+    let nothing_to_read = "nothing to reload: there is no --config, no --auth-file";
     for (signal, answer) in [("HUP", nothing_to_read), ("USR2", ignored), ("HUP", nothing_to_read)]
     {
         node.signal(signal);

@@ -485,7 +485,7 @@ fn settings_change_together_or_not_at_all() {
     let mut connection = Connection::open(&server.address, Form::Arrays);
     let mut change =
         |words: &str| connection.ask(&format!("CONFIG SET timeout 7 {words}"))[0].clone();
-    assert!(change("maxclients 10").ends_with("try with 9"), "files are counted when it starts");
+    assert!(change("maxclients 9000000").contains("'maxclients') - 9000000 connections are too"));
     assert!(change("maxmemory 1kb").starts_with("-ERR CONFIG SET failed"));
     let mut setting = |name: &str| connection.ask(&format!("CONFIG GET {name}"))[4].clone();
     assert_eq!(setting("timeout").trim(), "0");

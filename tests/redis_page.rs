@@ -149,7 +149,7 @@ fn difference(command: RespCommand) -> &'static str {
             "From the arrival of a command to the sending of its answer; see [latency](operating.md#latency)."
         }
         ConfigGet => "The settings that mean something here.",
-        ConfigSet => "The others are fixed when the node starts. `maxclients` can be lowered.",
+        ConfigSet => "Only [live settings](operating.md#live-settings), of this node.",
         Time => "To the millisecond.",
         _ => "",
     }

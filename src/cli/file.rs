@@ -92,6 +92,10 @@ mod tests {
             busy-poll = 0
             gather = 100
             memory = "256MiB"
+            memory-max = "1GiB"
+            max-entries = 1000
+            lfu-log-factor = 5
+            lfu-decay-time = 1
             lock-memory = true
             max-item-size = "512k"
             eviction = "none"

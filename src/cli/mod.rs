@@ -6,7 +6,7 @@
 
 use std::ffi::OsString;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -21,6 +21,7 @@ mod inquire;
 mod key_file;
 mod memcached;
 mod operate;
+mod reread;
 pub mod resolve;
 pub mod settings;
 mod snapshots;
@@ -29,14 +30,15 @@ mod users_file;
 mod values;
 
 use memcached::{MemcachedFlags, REFUSED};
+pub use reread::ConfigFile;
 pub use resolve::Resolution;
 use settings::Settings;
 
 /// What the user asked for.
 #[derive(Debug)]
 pub enum Command {
-    /// Run the server.
-    Serve(Resolution),
+    /// Run the server, which may have a configuration file.
+    Serve(Resolution, Option<Box<ConfigFile>>),
     /// Show what the server would run with, and what the host lacks.
     Check(Resolution, HostFacts),
     /// Print this and exit: help or version.
@@ -62,6 +64,11 @@ impl std::error::Error for CliError {}
     name = "ringlane",
     version,
     about = "A distributed in-memory cache server, compatible with memcached clients.",
+    after_help = format!(
+        "These can change while the server runs, by SIGHUP, CONFIG SET or the admin port: {}. All \
+         others need a restart.",
+        ringlane::config::live::names()
+    ),
     args_conflicts_with_subcommands = true,
     disable_help_subcommand = true,
     args_override_self = true,
@@ -131,20 +138,21 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         }
     };
     let host = HostFacts::gather();
-    let (settings, note) = merged(flags)?;
+    let (settings, note, file) = merged(flags)?;
     let mut resolution = resolve::resolve(settings, &host)?;
     resolution.notes.extend(note);
-    Ok(if checking { Command::Check(resolution, host) } else { Command::Serve(resolution) })
+    Ok(if checking { Command::Check(resolution, host) } else { Command::Serve(resolution, file) })
 }
 
-/// Merges flags and file; also returns a note on flags that have no effect.
-fn merged(mut flags: Flags) -> Result<(Settings, Option<String>), CliError> {
+/// The settings of flags and file, a note on flags that have no effect, and the file.
+type Merged = (Settings, Option<String>, Option<Box<ConfigFile>>);
+
+fn merged(mut flags: Flags) -> Result<Merged, CliError> {
     let note = flags.memcached.apply(&mut flags.settings);
-    let file = match &flags.config {
-        None => Settings::default(),
-        Some(path) => file::read(Path::new(path))?,
-    };
-    Ok((flags.settings.or(file), note))
+    let Some(path) = flags.config else { return Ok((flags.settings, note, None)) };
+    let settings = flags.settings.clone().or(file::read(&path)?);
+    let file = ConfigFile::new(path, flags.settings, settings.clone());
+    Ok((settings, note, Some(Box::new(file))))
 }
 
 fn completions(shell: clap_complete::Shell) -> String {
@@ -245,7 +253,7 @@ mod tests {
                 None => cli.flags,
                 Some(_) => panic!("a query has no settings"),
             })
-            .map(|(settings, _)| settings),
+            .map(|(settings, ..)| settings),
             Err(error) => Err(refusal(&error, &words).expect_err("a refusal")),
         }
     }

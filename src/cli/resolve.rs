@@ -7,12 +7,12 @@ use ringlane::config::notifications::Notifications;
 use ringlane::config::tls::TlsConfig;
 use ringlane::config::{
     AddressLimits, CONNECTION_MEMORY_BYTES, CONNECTIONS_MAX, CORE_CONNECTION_MEMORY_BYTES,
-    CORE_MEMORY_BYTES_MIN, Config, LogLevel, MEMORY_BYTES, PORT, Permissions, Queues,
-    SlowLogConfig, TRACKING_MEMORY_BYTES, UnixSocket, size::Size,
+    CORE_MEMORY_BYTES_MIN, Config, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, PORT, Permissions,
+    Queues, SlowLogConfig, TRACKING_MEMORY_BYTES, UnixSocket, size::Size,
 };
 use ringlane::server::host::HostFacts;
 use ringlane::server::preflight;
-use ringlane_shard::Eviction;
+use ringlane_shard::{Eviction, LfuConfig};
 use ringlane_types::key::Database;
 
 use super::settings::{Settings, take_given};
@@ -46,11 +46,11 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         http_port: settings.http_port.map(|port| port.0),
         redis_cluster: settings.redis_cluster.unwrap_or(false),
         shard_ports: settings.shard_ports.map(|base| base.0),
-        unix_socket: settings.unix_socket.as_ref().map(|path| UnixSocket {
-            path: path.clone(),
-            mode: settings.unix_mode.map_or(0o700, |mode| mode.0),
-        }),
+        unix_socket: unix_socket(&settings),
         memory_bytes,
+        memory_bytes_max: memory_max(&settings, host, memory_bytes)?,
+        items_max: settings.max_entries.map(|count| count.0),
+        lfu: lfu(&settings),
         lock_memory: settings.lock_memory.unwrap_or(false),
         item_bytes_max,
         eviction: eviction(&settings)?,
@@ -99,6 +99,36 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
     notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
     Ok(Resolution { config, notes })
+}
+
+fn unix_socket(settings: &Settings) -> Option<UnixSocket> {
+    let mode = settings.unix_mode.map_or(0o700, |mode| mode.0);
+    settings.unix_socket.clone().map(|path| UnixSocket { path, mode })
+}
+
+/// To which the memory can be raised: by default only where addresses that are not used cost nothing.
+fn memory_max(settings: &Settings, host: &HostFacts, bytes: u64) -> Result<Option<u64>, CliError> {
+    let is_locked = settings.lock_memory.unwrap_or(false);
+    match settings.memory_max {
+        Some(_) if is_locked => Err(CliError(
+            "--memory-max contradicts --lock-memory, which takes all at the start: omit one of them"
+                .into(),
+        )),
+        Some(most) => Ok(Some(most.0)),
+        None if is_locked || host.counts_addresses => Ok(None),
+        None => {
+            let most = bytes.saturating_mul(MEMORY_GROWTH).min(host.memory_bytes >> 20 << 20);
+            Ok(Some(most).filter(|&most| most > bytes))
+        }
+    }
+}
+
+fn lfu(settings: &Settings) -> LfuConfig {
+    let usual = LfuConfig::default();
+    LfuConfig {
+        log_factor: settings.lfu_log_factor.unwrap_or(usual.log_factor),
+        decay_minutes: settings.lfu_decay_time.unwrap_or(usual.decay_minutes),
+    }
 }
 
 fn permissions(settings: &Settings) -> Permissions {
@@ -305,6 +335,7 @@ mod tests {
             cpu_quota_millis: None,
             memory_bytes: 16 << 30,
             memory_is_limited: false,
+            counts_addresses: false,
             files_max: 1 << 20,
             memlock_bytes_max: 8 << 20,
             kernel: "6.1.0".into(),
@@ -335,7 +366,12 @@ mod tests {
         let resolved = resolve(Settings::default(), &host()).expect("defaults are valid");
         assert_eq!(
             resolved.config,
-            Config { cpus: vec![0, 1, 4, 5], queues: Queues::for_cores(4), ..Config::default() }
+            Config {
+                cpus: vec![0, 1, 4, 5],
+                queues: Queues::for_cores(4),
+                memory_bytes_max: Some(16 << 30),
+                ..Config::default()
+            }
         );
         assert!(resolved.notes.is_empty(), "{:?}", resolved.notes);
     }
@@ -345,6 +381,17 @@ mod tests {
         let poor = HostFacts { memory_bytes: 1000 << 20, ..host() };
         assert_eq!(config("", &poor).memory_bytes, 250 << 20);
         assert_eq!(config("-m 600", &poor).memory_bytes, 600 << 20);
+    }
+
+    #[test]
+    fn memory_can_be_raised_where_addresses_cost_nothing() {
+        let most = |line, host: HostFacts| config(line, &host).memory_bytes_max;
+        assert_eq!(most("-m 64", host()), Some(1 << 30));
+        assert_eq!(most("-m 4096", host()), Some(16 << 30));
+        assert_eq!(most("-m 64 --memory-max 2g", host()), Some(2 << 30));
+        assert_eq!(most("-m 64 -k", host()), None);
+        assert_eq!(most("-m 64", HostFacts { counts_addresses: true, ..host() }), None);
+        assert!(complaint("-m 64 --memory-max 32").contains("exceeds --memory-max"));
     }
 
     #[test]

@@ -36,6 +36,12 @@ macro_rules! settings {
                     verbose: if self.verbose > 0 { self.verbose } else { other.verbose },
                 }
             }
+
+            /// The keys of the settings that differ in `other`.
+            pub fn differences(&self, other: &$settings) -> Vec<String> {
+                let all = [$((stringify!($field), self.$field == other.$field),)*];
+                all.iter().filter(|(_, same)| !same).map(|(name, _)| name.replace('_', "-")).collect()
+            }
         }
     };
 }
@@ -192,6 +198,14 @@ pub struct Settings {
     #[arg(short = 'm', long, alias = "memory-limit", value_name = "SIZE", help_heading = ITEMS)]
     #[serde(deserialize_with = "text")]
     pub memory: Option<MemorySize>,
+    /// To which the memory can be raised while the server runs [default: 16 times as much, or all RAM]
+    #[arg(long, value_name = "SIZE", help_heading = ITEMS)]
+    #[serde(deserialize_with = "text")]
+    pub memory_max: Option<MemorySize>,
+    /// Most items; a further one is treated as if memory were full [default: no limit]
+    #[arg(long, value_name = "COUNT", help_heading = ITEMS)]
+    #[serde(deserialize_with = "text")]
+    pub max_entries: Option<PositiveNumber>,
     /// Allocate item memory at startup and lock it into RAM
     #[arg(short = 'k', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = ITEMS)]
     pub lock_memory: Option<bool>,
@@ -204,6 +218,12 @@ pub struct Settings {
     #[arg(long, value_name = "POLICY", help_heading = ITEMS)]
     #[serde(deserialize_with = "text")]
     pub eviction: Option<EvictionName>,
+    /// For lfu: the higher, the more uses raise an item by one level [default: 10]
+    #[arg(long, value_name = "FACTOR", help_heading = ITEMS)]
+    pub lfu_log_factor: Option<u32>,
+    /// For lfu: about how long until an item loses a level; 0 for never [default: 2]
+    #[arg(long, value_name = "MINUTES", help_heading = ITEMS)]
+    pub lfu_decay_time: Option<u32>,
     /// Return an error when memory is full; same as --eviction none
     #[arg(short = 'M', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = ITEMS)]
     pub disable_evictions: Option<bool>,

@@ -7,43 +7,20 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
-use std::time::Duration;
 
 use ringlane::config::cluster::{ListedMember, is_node_id};
 use ringlane::config::size::Size;
 use ringlane::config::tls::{TlsVersions, UserField};
-use ringlane::config::{CORES_MAX, LogFormat, LogLevel};
+use ringlane::config::values::by_name;
+pub use ringlane::config::values::{
+    EvictionName, LogName, MemorySize, Micros, PositiveNumber, Seconds, UnitDuration, complaint,
+    printable,
+};
+use ringlane::config::{CORES_MAX, LogFormat};
 use ringlane_ring::RingHash;
-use ringlane_shard::Eviction;
 use ringlane_snapshot::SnapshotCompression;
 use ringlane_types::key_event::KeyspaceEvents;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
-
-/// The sentence that rejects `value` for `setting`.
-pub fn complaint(setting: &str, value: &str, reason: &str) -> String {
-    let value = if value.is_empty() { "\"\"".into() } else { printable(value) };
-    format!("{setting} {value} {reason}")
-}
-
-/// `text` on one line and without control characters.
-pub fn printable(text: &str) -> String {
-    let shown = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.to_string() };
-    text.chars().map(shown).collect()
-}
-
-/// Memory; a plain number counts MiB, as memcached's `-m` does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemorySize(pub u64);
-
-impl FromStr for MemorySize {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        match Size::parse(text, 1 << 20) {
-            Some(Size(bytes)) if bytes > 0 => Ok(Self(bytes)),
-            _ => Err("is not a size: use 64MiB, 1GiB or a number of MiB".into()),
-        }
-    }
-}
 
 /// The size of an item; a plain number counts bytes, as memcached's `-I` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,20 +33,6 @@ impl FromStr for ItemSize {
         bytes.map(Self).ok_or_else(|| {
             "is not an item size: use 512k, 1MiB or a number of bytes, at most 1GiB".into()
         })
-    }
-}
-
-/// A positive number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PositiveNumber(pub u32);
-
-impl FromStr for PositiveNumber {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse() {
-            Ok(number) if number > 0 => Ok(Self(number)),
-            _ => Err("is out of range: use a number from 1 to 4294967295".into()),
-        }
     }
 }
 
@@ -163,57 +126,6 @@ impl FromStr for CpuList {
             }
         }
         Ok(Self(cpus))
-    }
-}
-
-/// A positive span in seconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seconds(pub Duration);
-
-impl FromStr for Seconds {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse::<u32>() {
-            Ok(seconds) if seconds > 0 => Ok(Self(Duration::from_secs(seconds.into()))),
-            _ => Err("is not a duration: use at least 1 second, or omit the flag".into()),
-        }
-    }
-}
-
-/// A span in microseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Micros(pub Duration);
-
-impl FromStr for Micros {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let micros = text.parse::<u32>();
-        micros
-            .map(|micros| Self(Duration::from_micros(micros.into())))
-            .map_err(|_| "is not a duration: use a number of microseconds, or 0 for none".into())
-    }
-}
-
-/// A duration with its unit; a plain number counts seconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnitDuration(pub Duration);
-
-impl FromStr for UnitDuration {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        let (number, unit) = text.split_at(digits);
-        let millis = match unit {
-            "ms" => 1,
-            "" | "s" => 1000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            _ => 0,
-        };
-        match number.parse::<u32>() {
-            Ok(number) if millis > 0 => Ok(Self(Duration::from_millis(number as u64 * millis))),
-            _ => Err("is not a duration: use one such as 500ms, 3s, 10m or 1h".into()),
-        }
     }
 }
 
@@ -356,18 +268,6 @@ impl FromStr for EventLetters {
     }
 }
 
-/// An eviction policy by name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EvictionName(pub Eviction);
-
-impl FromStr for EvictionName {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let reason = "is not an eviction policy: use one of";
-        by_name(&Eviction::NAMES, text, reason).map(Self)
-    }
-}
-
 /// A way to store records, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompressionName(pub SnapshotCompression);
@@ -381,17 +281,6 @@ impl FromStr for CompressionName {
     }
 }
 
-/// A log level by name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogName(pub LogLevel);
-
-impl FromStr for LogName {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        by_name(&LogLevel::NAMES, text, "is not a log level: use one of").map(Self)
-    }
-}
-
 /// The form of the log's lines, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogFormatName(pub LogFormat);
@@ -402,14 +291,6 @@ impl FromStr for LogFormatName {
         let names = [("text", LogFormat::Text), ("json", LogFormat::Json)];
         by_name(&names, text, "is not a log format: use one of").map(Self)
     }
-}
-
-fn by_name<T: Copy>(names: &[(&str, T)], text: &str, reason: &str) -> Result<T, String> {
-    let found = names.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
-    found.map(|&(_, value)| value).ok_or_else(|| {
-        let names: Vec<&str> = names.iter().map(|&(name, _)| name).collect();
-        format!("{reason} {}", names.join(", "))
-    })
 }
 
 /// Reads a value that may be a string, a number, or a list of these in the file.

@@ -7,7 +7,7 @@ use super::node_address::NodeAddress;
 use super::notifications::Notifications;
 use super::size::Size;
 use super::tls::TlsConfig;
-use super::{ClusterConfig, Config, Permissions, SlowLogConfig};
+use super::{ClusterConfig, Config, LfuConfig, Permissions, SlowLogConfig};
 
 /// The configuration, one newline-terminated line per setting.
 pub fn describe(config: &Config) -> String {
@@ -46,9 +46,15 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     line("cores", format!("{cores} on CPU {}", ranges(&config.cpus)));
     let per_core = config.shard().memory_bytes;
     line("memory", format!("{}, {} per core", Size(config.memory_bytes), mebibytes(per_core)));
+    line("memory max", Size(config.memory_bytes_max.unwrap_or(config.memory_bytes)).to_string());
+    line(
+        "max entries",
+        config.items_max.map_or("as many as fit".into(), |items| items.to_string()),
+    );
     line("memory locked", if config.lock_memory { "yes" } else { "no" }.into());
     line("max item size", Size(config.item_bytes_max as u64).to_string());
     line("eviction", config.eviction.name().into());
+    line("lfu", lfu(config.lfu));
     line("databases", config.limits().databases.to_string());
     line("default TTL", span(config.default_ttl, "none"));
     line("max connections", config.connections_max.to_string());
@@ -81,6 +87,10 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     }
     line("slow log", slow_log(config.slow_log));
     line("log", config.log.name().into());
+}
+
+fn lfu(LfuConfig { log_factor, decay_minutes }: LfuConfig) -> String {
+    format!("log factor {log_factor}, decay time {decay_minutes} min")
 }
 
 fn slow_log(SlowLogConfig { threshold_micros, entries_max }: SlowLogConfig) -> String {

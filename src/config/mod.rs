@@ -15,19 +15,22 @@ mod address_limits;
 pub mod cluster;
 pub mod describe;
 pub mod listener;
+pub mod live;
+mod memory;
 pub mod node_address;
 pub mod notifications;
 pub mod size;
 mod slow_log;
 mod snapshots;
 pub mod tls;
+pub mod values;
 
 pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
 pub use listener::{ListenerKind, Reach, TransportKind};
 use notifications::Notifications;
 use ringlane_protocol::Limits;
-use ringlane_shard::{Eviction, ShardConfig};
+use ringlane_shard::{Eviction, LfuConfig, ShardConfig};
 use ringlane_types::key::Database;
 use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
@@ -44,6 +47,8 @@ const GIB: u64 = 1 << 30;
 pub const PORT: u16 = 11211;
 /// Default memory for items in bytes, on a host with at least four times as much.
 pub const MEMORY_BYTES: u64 = GIB;
+/// By default memory can be raised to this many times what a node begins with, for which its pages are sized.
+pub const MEMORY_GROWTH: u64 = 16;
 /// Minimum memory of one core in bytes: two slab pages.
 pub const CORE_MEMORY_BYTES_MIN: u64 = 2 * MIB;
 /// Maximum memory of one core in bytes: the reach of 32-bit chunk positions in units of 8 bytes.
@@ -99,6 +104,10 @@ pub struct Config {
     pub cpus: Vec<usize>,
     /// Memory in bytes for items and index, all cores together.
     pub memory_bytes: u64,
+    /// To which that can be raised while the node runs; addresses are reserved for it. `None` for no more.
+    pub memory_bytes_max: Option<u64>,
+    /// Most items, all cores together. `None` for as many as fit.
+    pub items_max: Option<u32>,
     /// Allocate all of that memory at startup and lock it into RAM.
     pub lock_memory: bool,
     /// Size limit of one item as memcached counts it: key, value and about 50 bytes. A store of a
@@ -106,6 +115,8 @@ pub struct Config {
     pub item_bytes_max: u32,
     /// Which item is evicted when memory is full.
     pub eviction: Eviction,
+    /// How `lfu` counts uses.
+    pub lfu: LfuConfig,
     /// Number of databases that clients can select, 1 to 16.
     pub databases: u8,
     /// TTL of items stored without one. `None` keeps them forever.
@@ -285,9 +296,12 @@ impl Default for Config {
             backlog: 1024,
             cpus: vec![0],
             memory_bytes: MEMORY_BYTES,
+            memory_bytes_max: None,
+            items_max: None,
             lock_memory: false,
             item_bytes_max: Limits::default().item_bytes_max,
             eviction: Eviction::default(),
+            lfu: LfuConfig::default(),
             databases: Database::COUNT_MAX as u8,
             default_ttl: None,
             connections_max: CONNECTIONS_MAX,
@@ -472,44 +486,6 @@ impl Config {
         let port = cluster.listen.port();
         require(!self.is_client_address(cluster.listen), || {
             format!("cluster port {port} is also a client port: use another")
-        })
-    }
-
-    fn check_memory(&self) -> Result<(), ConfigError> {
-        let (least, most) = ITEM_BYTES_MAX_RANGE;
-        let item = self.item_bytes_max as u64;
-        require((least..=most).contains(&item), || {
-            format!(
-                "an item size limit of {} is out of range: use {} to {}",
-                Size(item),
-                Size(least),
-                Size(most)
-            )
-        })?;
-        let core_count = self.core_count() as u64;
-        let cores = if core_count == 1 { "1 core".into() } else { format!("{core_count} cores") };
-        let per_core = self.memory_bytes / core_count;
-        require(per_core >= CORE_MEMORY_BYTES_MIN, || {
-            format!(
-                "{} of memory is too little for {cores}: give at least {} or use fewer cores",
-                Size(self.memory_bytes),
-                Size(CORE_MEMORY_BYTES_MIN * core_count)
-            )
-        })?;
-        require(per_core <= CORE_MEMORY_BYTES_MAX, || {
-            format!(
-                "{} of memory is too much for {cores}: give at most {} or use more cores",
-                Size(self.memory_bytes),
-                Size(CORE_MEMORY_BYTES_MAX * core_count)
-            )
-        })?;
-        require(item <= per_core / 2, || {
-            format!(
-                "an item size limit of {} needs twice that memory per core: give at least {} of \
-                 memory for {cores}, or use fewer cores",
-                Size(item),
-                Size(item * 2 * core_count)
-            )
         })
     }
 }

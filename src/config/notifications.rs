@@ -7,7 +7,7 @@ use ringlane_types::key_event::KeyspaceEvents;
 /// Messages of the node about changed keys, for those who keep values or wait for something.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notifications {
-    /// Redis' keyspace notifications; clients can choose others.
+    /// Redis' keyspace notifications.
     pub keyspace_events: KeyspaceEvents,
     /// A channel that tells of each change in JSON.
     pub change_channel: Option<String>,

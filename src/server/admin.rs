@@ -42,6 +42,7 @@ mod keys;
 mod login;
 mod meanings;
 mod reports;
+mod settings;
 mod snapshot;
 mod steering;
 mod stream;
@@ -186,12 +187,12 @@ impl Admin {
         let Ok(address) = stream.socket.peer_addr().map(|peer| peer.ip()) else { return };
         let is_local = steering::is_local(&stream.socket);
         loop {
-            let (bytes, used, keep_alive) = match read_head(stream, &mut input).await {
+            let (bytes, used, keep_alive) = match read_request(stream, &mut input).await {
                 Ok(None) => return,
-                Ok(Some(request)) => {
+                Ok(Some((request, body))) => {
                     self.note_progress(socket);
                     let visitor = Visitor { address, is_local, names: &stream.names };
-                    let answer = async { Some(self.answer(&request, &visitor).await) };
+                    let answer = async { Some(self.answer(&request, body, &visitor).await) };
                     let Some(answer) = or(answer, self.replaced(socket)).await else { return };
                     let keep_alive = request.keep_alive && !self.node.is_stopping();
                     let bytes = answer.bytes(request.method == Method::Head, keep_alive);
@@ -212,12 +213,20 @@ impl Admin {
         }
     }
 
-    async fn answer(&self, request: &HttpRequest<'_>, visitor: &Visitor<'_>) -> HttpResponse {
+    async fn answer(
+        &self,
+        request: &HttpRequest<'_>,
+        body: &[u8],
+        visitor: &Visitor<'_>,
+    ) -> HttpResponse {
         if let Some(command) = SteeringRequest::parse(request.target) {
             return self.steer(request, &command, visitor).await;
         }
         if request.path() == b"/snapshot" {
             return self.snapshot(request, visitor).await.unwrap_or_else(|refusal| refusal);
+        }
+        if settings::is_change(request) {
+            return self.change(request, body, visitor).await.unwrap_or_else(|refusal| refusal);
         }
         let Some(page) = Page::at(request.path()) else {
             let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /memory, /bigkeys, /rates, /stats or /stats/TOPIC";
@@ -299,7 +308,7 @@ impl Admin {
             cluster: node.members().as_deref(),
             now: node.clock.now(),
             process: &process::stats(node.clock.uptime()),
-            config: &node.config,
+            config: &node.settings(),
             knobs: &knobs,
             slow_log: &node.slow_log(),
             verbosity: node.verbosity(),
@@ -351,6 +360,7 @@ impl Page {
                 return Ok(());
             }
             (Page::Keys(KeyPage::One), _) => "GET, HEAD, DELETE",
+            (Page::Json(JsonPage::Config), _) => "GET, HEAD, PATCH",
             _ => "GET, HEAD",
         };
         let help = format!("only these are allowed: {allowed}");
@@ -414,14 +424,14 @@ fn aliases_of(request: &HttpRequest<'_>) -> Result<prometheus::Aliases, HttpResp
         .ok_or_else(|| HttpResponse::text(HttpStatus::BadRequest, help))
 }
 
-/// Receives until `input` begins with a whole head. `Ok(None)` if the client is gone or has no
-/// further request, an error with the status for an invalid head.
-async fn read_head<'b>(
+/// Receives until `input` begins with a whole head, and with the body if that is read. `Ok(None)` if the client is
+/// gone or has no further request, an error with the status for an invalid head.
+async fn read_request<'b>(
     stream: &mut AdminStream,
     input: &'b mut Vec<u8>,
-) -> Result<Option<HttpRequest<'b>>, HttpStatus> {
+) -> Result<Option<(HttpRequest<'b>, &'b [u8])>, HttpStatus> {
     let deadline = Instant::now() + PATIENCE;
-    while http::parse(input)?.is_none() {
+    while whole_request(input)?.is_none() {
         let left = deadline.saturating_duration_since(Instant::now());
         match within(left, stream.receive(input)).await {
             Some(Ok(true)) => {}
@@ -430,7 +440,14 @@ async fn read_head<'b>(
             None => return Err(HttpStatus::RequestTimeout),
         }
     }
-    http::parse(input)
+    whole_request(input)
+}
+
+/// The request at the start of `input` with the body that its page reads; `None` while some of that is missing.
+fn whole_request(input: &[u8]) -> Result<Option<(HttpRequest<'_>, &[u8])>, HttpStatus> {
+    let Some(request) = http::parse(input)? else { return Ok(None) };
+    let body = input[request.head_bytes..].get(..settings::body_bytes(&request).unwrap_or(0));
+    Ok(body.map(|body| (request, body)))
 }
 
 /// Sends all bytes; false if the client does not receive them.

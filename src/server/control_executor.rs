@@ -16,7 +16,7 @@ use super::cluster::sockets::ClusterSockets;
 use super::control_mesh::ControlMesh;
 use super::mesh::MessageLane;
 use super::node::Node;
-use super::{admin, executor, glommio_fd};
+use super::{admin, executor, glommio_fd, preflight, process};
 
 /// Starts it; it runs until [`Node::end`].
 ///
@@ -62,8 +62,16 @@ async fn run(
     }
     if let Ok(eventfd) = node.control_bell().eventfd().try_clone_to_owned() {
         let bell = glommio_fd::eventfd_file(eventfd);
+        let mut reserved = node.config.connections_max;
         while !node.has_ended() {
             let _ = bell.read_at(0, 8).await;
+            // Here, because it takes the kernel longer than a core may wait.
+            let settings = node.settings();
+            if settings.connections_max > reserved {
+                reserved = settings.connections_max;
+                let files = preflight::files_needed(&settings);
+                process::reserve_descriptors(node.control_bell().eventfd(), files);
+            }
             mesh.receive();
             if let Some(cluster) = cluster.get() {
                 cluster.on_wake();

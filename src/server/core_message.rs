@@ -190,8 +190,8 @@ pub enum CoreQuery {
     FlushAll(Databases, Instant),
     /// Leave requests of clients alone until this time.
     Pause(Instant),
-    /// Use at most this much memory, in bytes.
-    MemoryLimit(u64),
+    /// Follow the settings of the node as they are now.
+    FollowSettings,
     /// Move a page between slab classes.
     ReassignPage(i32, i32),
     /// List items from a position.
@@ -347,8 +347,6 @@ pub enum CoreReply {
     },
     /// Its counters by key prefix.
     Prefixes(Box<PrefixCounters>),
-    /// Whether it accepts the memory limit.
-    MemoryLimit(bool),
     /// Whether it has the connection that was asked about.
     Found(bool),
     /// Whether a page moves.

@@ -25,6 +25,7 @@ use super::outbound::{ConnectionOutbox, Outbound};
 use super::poll_policy::PollPolicy;
 use super::sampler::Sampler;
 use super::transport::Transport;
+use crate::config::Config;
 use crate::latency::{HandOver, StallCause, Stopwatch};
 use crate::stats::rates::OutcomeHistory;
 use crate::stats::{ConnectionCounters, ConnectionStats};
@@ -43,6 +44,7 @@ mod messages;
 mod metering;
 mod notifications;
 mod replica_waits;
+mod settings;
 mod stalled;
 mod stats;
 mod strangers;
@@ -97,6 +99,9 @@ const OUTPUT_BUFFERS_KEPT: usize = 256;
 pub(super) struct CoreState {
     pub(super) engine: Engine,
     pub(super) node: Arc<Node>,
+    /// The settings that this core follows, and after how many changes.
+    pub(super) settings: Arc<Config>,
+    settings_news: u64,
     pub(super) limits: Rc<Limits>,
     pub(super) scratch: Rc<Bump>,
     pub(super) connections: ConnectionTable,
@@ -185,6 +190,8 @@ impl CoreState {
                 node.config.queues.output_bytes_max as usize,
             ),
             meters: Meters::new(node.config.per_address),
+            settings: node.settings(),
+            settings_news: 0,
             node,
             scratch: Rc::new(Bump::new()),
             connections: ConnectionTable::default(),
@@ -508,7 +515,7 @@ impl CoreState {
 
     /// Closes idle connections: those that send nothing, or read none of their answers.
     pub(super) fn close_idle(&mut self) {
-        let Some(timeout) = self.node.idle_timeout() else { return };
+        let Some(timeout) = self.settings.idle_timeout else { return };
         if self.awake_for() <= timeout {
             return;
         }

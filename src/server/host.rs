@@ -21,6 +21,8 @@ pub struct HostFacts {
     pub memory_bytes: u64,
     /// Whether a control group rather than the machine sets `memory_bytes`.
     pub memory_is_limited: bool,
+    /// Whether addresses count against a limit even if they are not used: `ulimit -v`, or strict overcommit.
+    pub counts_addresses: bool,
     /// File descriptors that the process may open once its soft limit is raised.
     pub files_max: u64,
     /// Memory in bytes that the process may lock once its soft limit is raised.
@@ -42,6 +44,10 @@ impl HostFacts {
             cpu_quota_millis: groups.cpu_quota_millis(),
             memory_bytes: limit.unwrap_or(ram_bytes),
             memory_is_limited: limit.is_some(),
+            counts_addresses: [Resource::As, Resource::Data]
+                .into_iter()
+                .any(|resource| getrlimit(resource).current.is_some())
+                || fs::read("/proc/sys/vm/overcommit_memory").is_ok_and(|mode| mode == b"2\n"),
             files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
             memlock_bytes_max: getrlimit(Resource::Memlock).maximum.unwrap_or(u64::MAX),
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),

@@ -1,7 +1,7 @@
 //! The part of HTTP/1.1 needed to serve a few pages: parsing request heads and encoding responses.
 //!
-//! Bytes in, bytes out; [`super::admin`] performs the I/O. Requests with a body are answered like
-//! those without, and the connection closes, since no page takes a body.
+//! Bytes in, bytes out; [`super::admin`] performs the I/O. After a request with a body the
+//! connection closes, since most pages do not read it.
 
 use std::fmt::Write;
 
@@ -78,6 +78,8 @@ pub(super) enum Method {
     Post,
     /// Removes a key.
     Delete,
+    /// Changes settings.
+    Patch,
     /// Any other, which no page supports.
     Other,
 }
@@ -102,6 +104,8 @@ pub(super) struct HttpRequest<'b> {
     pub keep_alive: bool,
     /// Length of the head in bytes.
     pub head_bytes: usize,
+    /// Length of the body in bytes, if the head says it.
+    pub body_bytes: Option<usize>,
 }
 
 impl<'b> HttpRequest<'b> {
@@ -190,6 +194,7 @@ fn request_line(line: &[u8]) -> Result<HttpRequest<'_>, HttpStatus> {
         b"HEAD" => Method::Head,
         b"POST" => Method::Post,
         b"DELETE" => Method::Delete,
+        b"PATCH" => Method::Patch,
         _ => Method::Other,
     };
     Ok(HttpRequest {
@@ -201,6 +206,7 @@ fn request_line(line: &[u8]) -> Result<HttpRequest<'_>, HttpStatus> {
         has_body: false,
         keep_alive,
         head_bytes: 0,
+        body_bytes: None,
     })
 }
 
@@ -222,6 +228,9 @@ fn header<'b>(field: &'b [u8], request: &mut HttpRequest<'b>) -> Result<(), Http
         || name.eq_ignore_ascii_case(b"content-length") && value != b"0";
     if has_body {
         (request.has_body, request.keep_alive) = (true, false);
+    }
+    if name.eq_ignore_ascii_case(b"content-length") {
+        request.body_bytes = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
     }
     if name.eq_ignore_ascii_case(b"authorization") {
         request.authorization = Some(value);

@@ -252,7 +252,8 @@ fn start_cores(
     let hash_secret = draw_secret().map_err(ServerError::Random)?;
     let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
     let (keeper, mut snapshots) = Keeper::open(&config).map_err(ServerError::Snapshot)?;
-    let node = Arc::new(Node::new(config, doorbells, tls));
+    let other_files = preflight::files_besides_connections(core_count, &config);
+    let node = Arc::new(Node::new(config, doorbells, tls, other_files));
 
     let (prefault_sender, _) = prefault::start().map_err(ServerError::Prefault)?;
     let (started, starts) = mpsc::channel();
@@ -290,14 +291,9 @@ struct CoreParts {
     prefault_sender: PrefaultSender,
 }
 
-fn run_core(
-    parts: CoreParts,
-    mut snapshots: Option<CoreSnapshots>,
-    started: mpsc::Sender<(usize, io::Result<()>)>,
-) {
-    let CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender } = parts;
+/// The engine of core `core`.
+fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecret>) -> Engine {
     let config = &node.config;
-    let hash_secret = Rc::new(hash_secret);
     let mut engine = Engine::new(EngineConfig {
         core: core as u32,
         core_count: config.core_count() as u32,
@@ -308,6 +304,9 @@ fn run_core(
         pipeline_requests_max: config.queues.pipeline_depth_max as usize,
         pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
     });
+    if let Some(bytes) = config.core_memory_bytes_max() {
+        engine.shard.make_room_for(bytes);
+    }
     engine.pubsub = PubSub::new(config.pubsub());
     engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
     engine.shard.put_off_long_calls();
@@ -336,7 +335,19 @@ fn run_core(
             cluster.core_tombstone_bytes(config.memory_bytes, config.core_count());
         engine.join_cluster(coordinator, &cluster.retention(), tombstone_bytes);
     }
-    process::prefer_huge_pages(engine.shard.memory_mut());
+    engine
+}
+
+fn run_core(
+    parts: CoreParts,
+    mut snapshots: Option<CoreSnapshots>,
+    started: mpsc::Sender<(usize, io::Result<()>)>,
+) {
+    let CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender } = parts;
+    let config = &node.config;
+    let mut engine = new_engine(&node, core, hash_seed, Rc::new(hash_secret));
+    let allowed = engine.shard.allowed_bytes();
+    process::prefer_huge_pages(&mut engine.shard.memory_mut()[..allowed]);
     let mut prefaulter = Prefaulter::new(engine.shard.memory_mut(), prefault_sender);
     if config.lock_memory
         && let Err(error) = prefaulter.lock_all()

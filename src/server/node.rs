@@ -32,10 +32,17 @@ use ringlane_types::log_limiter::{LogKind, LogLimiter};
 use ringlane_types::time::Instant;
 use ringlane_types::users::{LoginRefusal, Logins};
 
+mod settings;
+
 /// A node's shared state.
 pub struct Node {
-    /// The settings.
+    /// The settings at the start. Those that can change are read from [`Node::settings`].
     pub config: Config,
+    settings: Mutex<Arc<Config>>,
+    /// Counts their changes.
+    settings_news: AtomicU64,
+    /// File descriptors that it needs besides those of connections.
+    other_files: u64,
     /// The time.
     pub clock: Clock,
     /// Identifies this start of the process to the other nodes of a cluster.
@@ -100,7 +107,12 @@ pub struct CoreLoad {
 
 impl Node {
     /// The shared state of a node that is about to start.
-    pub fn new(config: Config, doorbells: Arc<[Doorbell]>, tls: Option<Tls>) -> Self {
+    pub fn new(
+        config: Config,
+        doorbells: Arc<[Doorbell]>,
+        tls: Option<Tls>,
+        other_files: u64,
+    ) -> Self {
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let verbosity = AtomicU32::new(config.verbosity.into());
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
@@ -116,6 +128,9 @@ impl Node {
             stalls: Mutex::default(),
             slow_log: Mutex::new(Arc::new(SlowLog::new(config.slow_log))),
             slow_micros: AtomicU64::new(config.slow_log.least_micros()),
+            settings: Mutex::new(Arc::new(settings::without_users(&config))),
+            settings_news: AtomicU64::new(0),
+            other_files,
             config,
             boot: Boot(clock.now().as_millis()),
             clock,
@@ -150,22 +165,9 @@ impl Node {
         self.doorbells.last().expect("one for each executor")
     }
 
-    /// Maximum number of connections now.
-    pub fn connections_max(&self) -> u32 {
-        self.knobs().connections_max.unwrap_or(self.config.connections_max)
-    }
-
-    /// After which time idle connections are closed now, if they are.
-    pub fn idle_timeout(&self) -> Option<Duration> {
-        match self.knobs().idle_timeout_seconds {
-            None => self.config.idle_timeout,
-            Some(seconds) => (seconds > 0).then(|| Duration::from_secs(seconds.into())),
-        }
-    }
-
     /// Counts a new connection to a listener of this kind; false at the limit.
     pub fn admit(&self, kind: ListenerKind) -> bool {
-        let is_counted = counts(&self.connections, self.connections_max());
+        let is_counted = counts(&self.connections, self.settings().connections_max);
         if is_counted
             && kind.protocols == Protocols::Redis
             && let Some(max) = self.config.redis_connections_max
@@ -344,8 +346,8 @@ impl Node {
     pub fn set_verbosity(&self, level: u32) {
         self.verbosity.store(level, Ordering::Relaxed);
         let shown = match level {
-            0 => level_filter(self.config.log),
-            1 => level_filter(self.config.log).max(log::LevelFilter::Debug),
+            0 => level_filter(self.settings().log),
+            1 => level_filter(self.settings().log).max(log::LevelFilter::Debug),
             _ => log::LevelFilter::Trace,
         };
         log::set_max_level(shown);
@@ -361,11 +363,6 @@ impl Node {
     #[inline]
     pub fn tells_events(&self) -> bool {
         self.keyspace_events().are_told() || self.config.notifications.change_channel.is_some()
-    }
-
-    /// Chooses other events.
-    pub fn set_keyspace_events(&self, events: KeyspaceEvents) {
-        self.keyspace_events.store(events.bits(), Ordering::Relaxed);
     }
 
     /// When the last flush_all takes effect, zero for never.

@@ -4,7 +4,7 @@
 //! virtual machine whose host had to provide it first (0.1 ms otherwise), and the core that touches
 //! it serves no request meanwhile: one request in a hundred waited while a node filled up. So an
 //! unpinned thread touches memory slightly ahead of each growing shard. Memory touched needlessly
-//! is returned once the shard has stopped growing.
+//! is returned once the shard has stopped growing, and what lies beyond a lowered limit a page at a time.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -16,6 +16,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::net_ring::loans;
+use super::process;
+use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
 /// Size of a huge page, the unit of prefaulting: on x86-64, and on aarch64 with small pages.
@@ -70,6 +72,8 @@ pub(super) struct Prefaulter {
     prefault_sender: PrefaultSender,
     start: usize,
     end: usize,
+    /// Bytes that the shard may use.
+    allowed: usize,
     /// Bytes the shard has used, and when that last increased.
     used: usize,
     grown_at: Instant,
@@ -86,7 +90,42 @@ impl Prefaulter {
         let ready = start.next_multiple_of(PAGE_BYTES);
         let end = start + memory.len();
         let done = Arc::new(AtomicUsize::new(ready));
-        Self { prefault_sender, start, end, used: 0, grown_at: Instant::default(), ready, done }
+        let (allowed, grown_at) = (memory.len(), Instant::default());
+        Self { prefault_sender, start, end, allowed, used: 0, grown_at, ready, done }
+    }
+
+    /// Keeps ahead of `shard`, and gives back a piece of what it may no longer use. Call it each turn. Returns
+    /// whether there is more to give back.
+    #[inline]
+    pub(super) fn follow(&mut self, shard: &mut Shard, now: Instant) -> bool {
+        if shard.allowed_bytes() != self.allowed {
+            self.allowed = shard.allowed_bytes();
+            process::prefer_huge_pages(&mut shard.memory_mut()[..self.allowed]);
+        }
+        self.note_used(shard.touched_bytes(), now);
+        if shard.take_memory_request() {
+            self.note_waiting(now);
+        }
+        let more = shard.has_surplus() && self.give_back(shard);
+        shard.set_ready_bytes(self.ready_bytes());
+        more
+    }
+
+    #[cold]
+    fn give_back(&mut self, shard: &mut Shard) -> bool {
+        if let Some(memory) = shard.take_surplus() {
+            loans::assert_free(memory.as_ptr(), memory.len(), "memory is given back");
+            discard(memory);
+        }
+        let touched = shard.touched_bytes();
+        if touched < self.used {
+            // What the shard had used has been given back already, but not what was ready beyond it.
+            let ahead = self.used - touched..(self.ready - self.start).max(self.used) - touched;
+            discard(&mut shard.untouched_mut()[ahead]);
+            (self.used, self.ready) = (touched, (self.start + touched) / PAGE_BYTES * PAGE_BYTES);
+            self.done.store(self.ready, Ordering::Relaxed);
+        }
+        shard.has_surplus()
     }
 
     /// Allocates all of the memory now and locks it into RAM. Takes as long as zeroing it.
@@ -107,13 +146,13 @@ impl Prefaulter {
 
     /// Bytes from the beginning of the memory that are ready.
     #[inline]
-    pub(super) fn ready_bytes(&self) -> usize {
+    fn ready_bytes(&self) -> usize {
         self.done.load(Ordering::Relaxed).min(self.ready).saturating_sub(self.start)
     }
 
     /// Records that the shard has used this many bytes. Call it often.
     #[inline]
-    pub(super) fn note_used(&mut self, bytes: usize, now: Instant) {
+    fn note_used(&mut self, bytes: usize, now: Instant) {
         if bytes > self.used {
             self.grow(bytes, now);
         }
@@ -128,18 +167,20 @@ impl Prefaulter {
 
     /// Records that the shard waits for its next piece to be ready.
     #[cold]
-    pub(super) fn note_waiting(&mut self, now: Instant) {
+    fn note_waiting(&mut self, now: Instant) {
         self.grow(self.used, now);
     }
 
     #[cold]
     fn grow(&mut self, bytes: usize, now: Instant) {
         (self.used, self.grown_at) = (bytes, now);
-        let wanted =
-            (self.start + bytes + READY_BYTES).next_multiple_of(HUGE_PAGE_BYTES).min(self.end);
+        let wanted = (self.start + bytes + READY_BYTES).next_multiple_of(HUGE_PAGE_BYTES);
+        let wanted = wanted.min(self.start + self.allowed);
         if wanted > self.ready {
-            let request =
-                PrefaultRequest::Touch { range: self.ready..wanted, done: self.done.clone() };
+            let request = PrefaultRequest::Touch {
+                range: self.ready / PAGE_BYTES * PAGE_BYTES..wanted,
+                done: self.done.clone(),
+            };
             self.ready = wanted;
             if self.prefault_sender.send(request).is_err() {
                 // Without the thread the shard touches its memory itself.
@@ -218,8 +259,8 @@ fn discard(memory: &mut [u8]) {
     let bytes = pages.len() / PAGE_BYTES * PAGE_BYTES;
     // SAFETY: the range is mutably borrowed, so the compiler guarantees that no one else accesses
     // it while it becomes zeroes, a valid value of any byte. The kernel does not use it either:
-    // receives and sends go to and from items, and there is no item in memory that a shard has
-    // never used, which is what its owner lends for this (`Shard::untouched_mut`). Heap memory is
+    // receives and sends go to and from items, and there is no item in the memory that a shard lends
+    // for this (`Shard::untouched_mut`, `Shard::take_surplus`). Heap memory is
     // private and not backed by a file, so it reads as zeroes afterwards.
     unsafe { libc::madvise(pages.as_mut_ptr().cast(), bytes, libc::MADV_DONTNEED) };
 }
@@ -281,8 +322,16 @@ mod tests {
         let start = memory.as_ptr().addr();
         let end = start + memory.len();
         assert!(done.load(Ordering::Relaxed) == ready, "all that was asked for is ready");
-        let mut prefaulter =
-            Prefaulter { prefault_sender, start, end, used, grown_at: begin, ready, done };
+        let mut prefaulter = Prefaulter {
+            prefault_sender,
+            start,
+            end,
+            allowed: end - start,
+            used,
+            grown_at: begin,
+            ready,
+            done,
+        };
         prefaulter.trim(&mut memory[10 * MIB..], begin.after(GROWTH_TIMEOUT));
         let pages = resident(&memory) * PAGE_BYTES;
         assert!((10 * MIB - PAGE_BYTES..12 * MIB).contains(&pages), "{pages} bytes");

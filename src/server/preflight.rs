@@ -220,23 +220,26 @@ fn cpus(config: &Config, host: &HostFacts) -> Option<Problem> {
 fn memory(config: &Config, host: &HostFacts) -> Option<Problem> {
     let owner = if host.memory_is_limited { "control group allows" } else { "host has" };
     let mebibytes = Size(host.memory_bytes >> 20 << 20);
-    (config.memory_bytes > host.memory_bytes).then(|| {
-        Problem(format!(
-            "{} of memory exceeds the {mebibytes} that the {owner}: lower --memory",
-            Size(config.memory_bytes)
-        ))
+    let limits =
+        [(Some(config.memory_bytes), "--memory"), (config.memory_bytes_max, "--memory-max")];
+    limits.into_iter().find_map(|(bytes, flag)| {
+        let bytes = Size(bytes.filter(|&bytes| bytes > host.memory_bytes)?);
+        Some(Problem(format!(
+            "{bytes} of memory exceeds the {mebibytes} that the {owner}: lower {flag}"
+        )))
     })
 }
 
 /// Briefly reserves all of the memory without touching it: an address space limit or strict
 /// overcommit accounting would otherwise crash a starting core.
 fn address_space(config: &Config) -> Option<Problem> {
-    let bytes = config.memory_bytes;
+    let bytes = config.memory_bytes_max.unwrap_or(config.memory_bytes);
+    let flag = if config.memory_bytes_max.is_some() { "--memory-max" } else { "--memory" };
     let asked = usize::try_from(bytes).ok().map(|bytes| Vec::<u8>::new().try_reserve_exact(bytes));
     (!matches!(asked, Some(Ok(())))).then(|| {
         Problem(format!(
             "{} of memory cannot be allocated on this host: run `ulimit -v unlimited`, set \
-             vm.overcommit_memory to 0, or lower --memory",
+             vm.overcommit_memory to 0, or lower {flag}",
             Size(bytes)
         ))
     })
@@ -394,6 +397,7 @@ mod tests {
             allowed_cpus: vec![0, 1, 2, 5],
             cpu_quota_millis: None,
             memory_bytes: 8 << 30,
+            counts_addresses: false,
             memory_is_limited: false,
             files_max: 1 << 20,
             memlock_bytes_max: 8 << 20,

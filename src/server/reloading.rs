@@ -1,4 +1,4 @@
-//! Work on secrets that takes too long for a core: reading users and certificates again, verifying passwords.
+//! Work that takes too long for a core: reading settings, users and certificates again, verifying passwords.
 
 use std::io;
 use std::sync::Arc;
@@ -9,20 +9,45 @@ use log::Level;
 use super::node::Node;
 use super::secret_file::{WATCH_PERIOD, stamp};
 use super::users_file::{read_users, verifies};
+use crate::config::live::Assignment;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
+
+/// A configuration file. Its form is the command line's business.
+pub trait SettingsFile: Send {
+    /// Reads it again and offers `accept` what has changed since that last agreed.
+    ///
+    /// # Errors
+    /// Why the file cannot be used, in one sentence.
+    fn read_again(
+        &mut self,
+        accept: &dyn Fn(FileChanges) -> Result<(), String>,
+    ) -> Result<(), String>;
+}
+
+/// What has changed in a configuration file.
+#[derive(Debug, Default)]
+pub struct FileChanges {
+    /// Settings that can change, with their values.
+    pub live: Vec<Assignment>,
+    /// The names of others.
+    pub fixed: Vec<String>,
+}
 
 /// Has the files read again, by threads of their own: a file system can take long to answer, and
 /// whoever delivers signals must hear the next one.
 #[derive(Debug)]
-pub(super) struct Reloading(SyncSender<()>);
+pub(super) struct Reloading {
+    users: SyncSender<()>,
+    settings: Option<SyncSender<()>>,
+}
 
 impl Reloading {
     /// Starts the threads, if there are such files.
     ///
     /// # Errors
     /// If no thread can be started.
-    pub(super) fn start(node: &Arc<Node>) -> io::Result<Self> {
+    pub(super) fn start(node: &Arc<Node>, file: Option<Box<dyn SettingsFile>>) -> io::Result<Self> {
         // One request waits at most: it will find the file as it is by then.
         let (wanted, requests) = mpsc::sync_channel(1);
         if node.config.auth_file.is_some() {
@@ -37,21 +62,46 @@ impl Reloading {
             let follow = move || node.follow_certificates();
             std::thread::Builder::new().name("certificates".into()).spawn(follow)?;
         }
-        Ok(Self(wanted))
+        let mut settings = None;
+        if let Some(mut file) = file {
+            let (node, (wanted, requests)) = (node.clone(), mpsc::sync_channel(1));
+            let read = move || requests.iter().for_each(|()| node.reload_settings(&mut *file));
+            std::thread::Builder::new().name("settings".into()).spawn(read)?;
+            settings = Some(wanted);
+        }
+        Ok(Self { users: wanted, settings })
     }
 
     /// Has them read soon.
     pub(super) fn request(&self, node: &Node) {
-        let _ = self.0.try_send(());
+        for wanted in self.settings.iter().chain([&self.users]) {
+            let _ = wanted.try_send(());
+        }
         if let Some(tls) = &node.tls {
             tls.request_reload();
-        } else if node.config.auth_file.is_none() {
-            log::warn!(kind = "reload"; "nothing to reload: there is no --auth-file and no --tls-cert");
+        } else if node.config.auth_file.is_none() && self.settings.is_none() {
+            log::warn!(kind = "reload"; "nothing to reload: there is no --config, no --auth-file and no --tls-cert");
         }
     }
 }
 
 impl Node {
+    /// Reads the configuration file again. One that the node could not start with changes nothing.
+    fn reload_settings(&self, file: &mut dyn SettingsFile) {
+        let outcome = file.read_again(&|FileChanges { live, fixed }| {
+            if self.change_settings(&live, "SIGHUP")?.is_empty() {
+                log::info!(kind = "settings"; "the configuration file was read again: no setting has changed");
+            }
+            if !fixed.is_empty() {
+                log::warn!(kind = "settings"; "changed in the file, but only a restart applies: {}", fixed.join(", "));
+            }
+            Ok(())
+        });
+        if let Err(why) = outcome {
+            log::error!(kind = "settings"; "{why}; the settings stay as they were");
+        }
+    }
+
     /// Reads the TLS files whenever they change or somebody asks for it, forever.
     fn follow_certificates(&self) {
         let Some(tls) = &self.tls else { return };

@@ -3,7 +3,7 @@
 //! | signal | what happens |
 //! | --- | --- |
 //! | SIGTERM, SIGINT, SIGUSR1 | the node leaves its cluster and stops; a second signal skips the wait for other nodes. SIGUSR1 is memcached's graceful stop |
-//! | SIGHUP | the users of `--auth-file` and the TLS files are read again |
+//! | SIGHUP | the configuration file, the users of `--auth-file` and the TLS files are read again |
 //! | SIGUSR2 | a snapshot is taken; without `--snapshot-dir` only a log line |
 //! | SIGPIPE | ignored by Rust's runtime |
 //! | SIGQUIT | the kernel's default: the process ends at once with a core dump, its purpose |
@@ -18,13 +18,14 @@ use signal_hook::low_level::signal_name;
 
 use super::node::Node;
 use super::reloading::Reloading;
+pub use super::reloading::{FileChanges, SettingsFile};
 
 /// What a signal asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SignalAction {
     /// A graceful stop.
     Stop,
-    /// Reading users and certificates again.
+    /// Reading settings, users and certificates again.
     Reload,
     /// A snapshot.
     Save,
@@ -41,8 +42,7 @@ const HANDLED: [(i32, SignalAction); 5] = [
 
 /// The signals to this process. Once it exists none of them kills the process; those that arrive
 /// before the node runs are kept for it.
-#[derive(Debug)]
-pub struct Signals(iterator::Signals);
+pub struct Signals(iterator::Signals, Option<Box<dyn SettingsFile>>);
 
 impl Signals {
     /// Installs the handlers.
@@ -50,7 +50,12 @@ impl Signals {
     /// # Errors
     /// If the process has no file descriptors left.
     pub fn install() -> io::Result<Self> {
-        iterator::Signals::new(HANDLED.map(|(signal, _)| signal)).map(Self)
+        iterator::Signals::new(HANDLED.map(|(signal, _)| signal)).map(|it| Self(it, None))
+    }
+
+    /// Has SIGHUP read this file again.
+    pub fn read_on_hangup(&mut self, file: Box<dyn SettingsFile>) {
+        self.1 = Some(file);
     }
 
     /// Delivers signals to `node` from now on.
@@ -58,8 +63,8 @@ impl Signals {
     /// # Errors
     /// If no thread can be started.
     pub fn deliver_to(self, node: Arc<Node>) -> io::Result<SignalThread> {
-        let Self(mut signals) = self;
-        let files = Reloading::start(&node)?;
+        let Self(mut signals, file) = self;
+        let files = Reloading::start(&node, file)?;
         let handle = signals.handle();
         let thread = std::thread::Builder::new().name("signals".into()).spawn(move || {
             let mut earlier = 0;

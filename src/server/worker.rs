@@ -111,7 +111,8 @@ impl Worker {
         let cluster = CoreCluster::new(doorbell as u16, &node).map(Box::new);
         let gathering =
             Gathering::new(if cluster.is_some() { Duration::ZERO } else { node.config.gather });
-        let core = CoreState::new(engine, node, &listeners);
+        let mut core = CoreState::new(engine, node, &listeners);
+        core.take_settings();
         Self {
             net,
             mesh,
@@ -176,6 +177,7 @@ impl Worker {
         let mut events = mem::take(&mut self.events);
         self.net.reap(&mut events);
         self.core.follow_changes(&self.mesh);
+        self.core.follow_settings();
         self.core.follow_users(&mut self.mesh);
         self.core.follow_watchers();
         let mut worked = !events.is_empty();
@@ -214,11 +216,7 @@ impl Worker {
         more |= self.core.tell_waiting(&mut self.mesh);
         more |= self.core.deliver_messages(&mut self.mesh);
         self.core.end_part(StallCause::Notifications);
-        self.prefaulter.note_used(self.core.engine.shard.touched_bytes(), now);
-        if self.core.engine.shard.take_memory_request() {
-            self.prefaulter.note_waiting(now);
-        }
-        self.core.engine.shard.set_ready_bytes(self.prefaulter.ready_bytes());
+        more |= self.prefaulter.follow(&mut self.core.engine.shard, now);
         more |= self.send_all();
         match (more, worked) {
             (true, _) => TurnOutcome::Busy,

@@ -258,18 +258,17 @@ impl Snapshot<'_> {
 
     /// Current memory limit for items in bytes.
     fn memory_bytes(&self) -> u64 {
-        self.knobs.memory_bytes.unwrap_or(self.config.memory_bytes)
+        self.config.memory_bytes
     }
 
     /// Current limit of connections.
     fn connections_max(&self) -> u32 {
-        self.knobs.connections_max.unwrap_or(self.config.connections_max)
+        self.config.connections_max
     }
 
     /// Seconds after which idle connections are closed now, 0 for never.
     fn idle_timeout_seconds(&self) -> u64 {
-        let configured = self.config.idle_timeout.map_or(0, |timeout| timeout.as_secs());
-        self.knobs.idle_timeout_seconds.map_or(configured, u64::from)
+        self.config.idle_timeout.map_or(0, |timeout| timeout.as_secs())
     }
 
     /// The commands of all cores.

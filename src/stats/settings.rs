@@ -88,6 +88,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         client_flags_size = 4,
         lock_memory = yes(config.lock_memory),
         eviction_policy = config.eviction.name(),
+        max_entries = config.items_max.unwrap_or(0),
         default_ttl = config.default_ttl.map_or(0, |span| span.as_secs()),
         busy_poll_us = config.busy_poll.as_micros(),
         pipeline_depth_max = config.queues.pipeline_depth_max,

@@ -50,6 +50,14 @@ fn pages_and_commands_need_a_user_with_their_right() {
         let health = ask("GET /health", login);
         assert_eq!((&health[9..12], health.contains("members")), ("200", status == "200"));
     }
+    let patch = |login: &str| {
+        let body = r#"{"default-ttl":999}"#;
+        let fields = format!("{login}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        ask("PATCH /config", &fields)[9..12].to_owned()
+    };
+    assert_eq!(["", "Bearer metrics:se:cret"].map(patch), ["401", "403"]);
+    assert!(scene.text("root", "stats settings\r\n").contains("default_ttl 0"));
+    assert_eq!(patch("Bearer root:secret"), "200");
     let is_counted = |page: &str| {
         ["auth_errors", "access_denials"]
             .iter()

@@ -33,7 +33,7 @@ const NEWCOMER_EVERY: u32 = 7;
 const OVERHEAD_BYTES: usize = 96;
 
 /// Settings of hot key detection and caching.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HotKeySettings {
     /// Length of the window.
     pub window: Duration,
@@ -96,6 +96,12 @@ impl HotKeys {
             copies: KeyMap::new(hasher),
             bytes: 0,
         }
+    }
+
+    /// Follows other settings. It drops its copies, and begins a new window.
+    pub(crate) fn configure(&mut self, settings: HotKeySettings) {
+        self.forget_all();
+        (self.settings, self.window_ends) = (settings, Instant::default());
     }
 
     /// Counts a request for `key`. Returns whether it is hot.

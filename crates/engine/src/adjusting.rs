@@ -1,12 +1,21 @@
 //! What a node changes of requests that have arrived: it gives items a TTL that are stored without one, and
 //! finds databases that have changed places.
 
+use std::time::Duration;
+
 use crate::{Batch, Engine, Session};
 use ringlane_protocol::Step;
 use ringlane_types::request::Operation;
 use ringlane_types::time::{Deadline, Instant};
 
 impl Engine {
+    /// Gives items that are stored without a TTL this one from now on.
+    pub fn set_default_ttl(&mut self, ttl: Option<Duration>) {
+        self.config.default_ttl = ttl;
+        self.shard.set_default_ttl(ttl);
+        self.note_adjustments();
+    }
+
     /// Looks whether there is anything to do about requests before they are performed.
     pub(crate) fn note_adjustments(&mut self) {
         self.has_adjustments = self.config.default_ttl.is_some()

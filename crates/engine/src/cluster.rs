@@ -239,6 +239,11 @@ impl Engine {
         self.cluster_part.as_ref().map(|cluster_part| &cluster_part.coordinator)
     }
 
+    /// The coordinator, for settings.
+    pub fn coordinator_mut(&mut self) -> Option<&mut Coordinator> {
+        self.cluster_part.as_mut().map(|cluster_part| &mut cluster_part.coordinator)
+    }
+
     /// The ring position of `key`, if there is a ring.
     #[inline]
     pub fn point(&self, key: &[u8]) -> Option<Point> {

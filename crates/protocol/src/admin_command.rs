@@ -161,12 +161,6 @@ pub struct MemcachedKnobs {
     pub automove_free_ratio_myriadths: u32,
     /// Whether requests are counted by key prefix: `stats detail on`.
     pub detail: bool,
-    /// Memory for items of all cores in bytes, if `cache_memlimit` has changed it.
-    pub memory_bytes: Option<u64>,
-    /// Maximum number of connections, if CONFIG SET has changed it.
-    pub connections_max: Option<u32>,
-    /// Seconds after which idle connections are closed, 0 for never, if CONFIG SET has changed that.
-    pub idle_timeout_seconds: Option<u32>,
 }
 
 impl Default for MemcachedKnobs {
@@ -186,9 +180,6 @@ impl Default for MemcachedKnobs {
             automove_ratio_hundredths: 80,
             automove_free_ratio_myriadths: 100,
             detail: false,
-            memory_bytes: None,
-            connections_max: None,
-            idle_timeout_seconds: None,
         }
     }
 }

@@ -4,7 +4,6 @@ use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Function};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Database;
-use ringlane_types::key_event::KeyspaceEvents;
 
 /// A command for the node whose answer is data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +30,8 @@ pub enum RespQuery<'b> {
     },
     /// CONFIG GET: settings whose names match one of these patterns.
     Config(Arguments<'b>),
-    /// CONFIG SET: all of this, or nothing.
-    SetConfig(ConfigChange),
+    /// CONFIG SET: names and values; all of them, or none.
+    SetConfig(Arguments<'b>),
     /// WAIT: how many nodes besides the first hold the connection's latest writes.
     AwaitReplicas {
         /// How many are enough.
@@ -160,23 +159,6 @@ pub enum AclQuery<'b> {
     Log(usize),
     /// Forgets them.
     ResetLog,
-}
-
-/// New values of settings that can change while the node runs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConfigChange {
-    /// `maxmemory`, in bytes.
-    pub memory_bytes: Option<u64>,
-    /// `maxclients`
-    pub connections_max: Option<u32>,
-    /// `timeout`, in seconds; 0 for none.
-    pub idle_timeout_seconds: Option<u32>,
-    /// `notify-keyspace-events`
-    pub keyspace_events: Option<KeyspaceEvents>,
-    /// `slowlog-log-slower-than`, in microseconds; -1 for no slow log.
-    pub slow_micros: Option<i32>,
-    /// `slowlog-max-len`
-    pub slow_entries_max: Option<u16>,
 }
 
 /// What is done to clients.

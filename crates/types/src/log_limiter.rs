@@ -64,11 +64,13 @@ pub enum LogKind {
     Operator,
     /// An address has exceeded its quota.
     Quota,
+    /// Settings were changed.
+    Settings,
 }
 
 impl LogKind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [LogKind; 18] = [
+    pub const ALL: [LogKind; 19] = [
         LogKind::Refused,
         LogKind::RefusedBy,
         LogKind::Members,
@@ -87,6 +89,7 @@ impl LogKind {
         LogKind::Certificates,
         LogKind::Operator,
         LogKind::Quota,
+        LogKind::Settings,
     ];
 
     /// Its name in the field `kind`, on which programs rely.
@@ -110,6 +113,7 @@ impl LogKind {
             LogKind::Certificates => "certificates",
             LogKind::Operator => "operator",
             LogKind::Quota => "quota",
+            LogKind::Settings => "settings",
         }
     }
 
@@ -134,6 +138,7 @@ impl LogKind {
             LogKind::Certificates => "reloaded certificates",
             LogKind::Operator => "requests of operators",
             LogKind::Quota => "exceeded quotas",
+            LogKind::Settings => "changed settings",
         }
     }
 }

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use super::{Admin, meanings};
-use crate::config::{Config, describe};
+use super::Admin;
 use crate::server::control_mesh::StatsRequest;
 use crate::server::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use crate::stats::health::NodeStatus;
@@ -124,28 +123,6 @@ impl Admin {
             "databases": config.limits().databases,
             "version": env!("CARGO_PKG_VERSION"),
         })
-    }
-
-    /// The settings as they are now: clients can change a few.
-    fn settings(&self) -> Value {
-        let node = &self.node;
-        let memory_bytes = node.knobs().memory_bytes.unwrap_or(node.config.memory_bytes);
-        let mut config = Config {
-            memory_bytes,
-            connections_max: node.connections_max(),
-            idle_timeout: node.idle_timeout(),
-            slow_log: node.slow_log().config(),
-            ..node.config.clone()
-        };
-        config.notifications.keyspace_events = node.keyspace_events();
-        let mut settings = Vec::new();
-        describe::each_setting(&config, |name, value| {
-            let (flags, meaning) = meanings::of(name).unwrap_or_default();
-            let flags: Vec<_> = flags.split_whitespace().collect();
-            settings
-                .push(json!({ "name": name, "value": value, "flags": flags, "meaning": meaning }));
-        });
-        json!({ "settings": settings })
     }
 
     /// It names users, so the right to `stats` is not enough.

@@ -161,7 +161,7 @@ impl CoreCluster {
         }
         let coordinator = core.engine.coordinator().expect("it has links");
         report(CoreEvent::Replicated(self.core, coordinator.replicated(core.now)), mesh);
-        let config = self.node.config.cluster.as_ref().expect("it has links");
+        let config = core.settings.cluster.as_ref().expect("it has links");
         let keys = core.engine.asked_keys.list(core.now);
         let HotKeyConfig { threshold, window, .. } = config.hot_keys;
         let share = threshold.div_ceil(self.node.config.core_count() as u32);

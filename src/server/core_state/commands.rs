@@ -23,7 +23,7 @@ use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand};
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_protocol::compact::encode_topology;
 use ringlane_protocol::pipeline::Completion;
-use ringlane_protocol::resp::{ConfigChange, encode_data};
+use ringlane_protocol::resp::encode_data;
 use ringlane_protocol::{
     Output, Reply, ReplyForm, encode_admin, encode_stat, encode_stats_end, encode_stats_text,
 };
@@ -111,8 +111,6 @@ enum Gather {
     /// PUBSUB NUMSUB for these names.
     Subscribers(Vec<u8>),
     Prefixes,
-    /// `cache_memlimit`, or CONFIG SET with other settings besides.
-    Settings(ConfigChange),
     /// CLIENT TRACKING with REDIRECT.
     Redirect(redirects::Redirect),
     /// CLIENT UNBLOCK.
@@ -150,7 +148,6 @@ struct Collected {
     prefixes: PrefixCounters,
     survey: Survey,
     subscribers: Vec<usize>,
-    refused: bool,
     is_found: bool,
     reassigned: Option<ReassignOutcome>,
 }
@@ -281,7 +278,10 @@ impl CoreState {
 
     /// Answers a command about this core.
     pub(in crate::server) fn answer_query(&mut self, query: CoreQuery) -> CoreReply {
+        // Whoever has changed a setting and then hears from a core knows that it is in effect there.
+        self.follow_settings();
         match query {
+            CoreQuery::FollowSettings => CoreReply::Done,
             CoreQuery::Stats => CoreReply::Stats(Box::new(self.stats())),
             CoreQuery::Connections { from } => {
                 let (connections, next) = self.list_connections(from, CONNECTIONS_AT_ONCE);
@@ -317,9 +317,6 @@ impl CoreState {
             CoreQuery::Pause(until) => {
                 self.paused_until = until;
                 CoreReply::Done
-            }
-            CoreQuery::MemoryLimit(bytes) => {
-                CoreReply::MemoryLimit(self.engine.shard.set_memory_limit(bytes))
             }
             CoreQuery::ReassignPage(from, to) => {
                 CoreReply::Reassigned(self.engine.shard.reassign_page(from, to))
@@ -372,7 +369,6 @@ impl CoreState {
             CoreReply::Survey(Some(survey)) => collected.survey.add(&survey),
             CoreReply::Stats(stats) => collected.stats.push((from, *stats)),
             CoreReply::Prefixes(prefixes) => collected.prefixes.add(&prefixes),
-            CoreReply::MemoryLimit(possible) => collected.refused |= !possible,
             CoreReply::Found(is_found) => collected.is_found |= is_found,
             CoreReply::Reassigned(outcome) => {
                 // One core that moves a page suffices; otherwise the first refusal is reported.
@@ -422,14 +418,12 @@ impl CoreState {
 
     fn complete_command(&mut self, command: PendingCommand) {
         let PendingCommand { token, sequence, kind, collected, .. } = command;
-        let Collected { mut stats, prefixes, survey, subscribers, refused, is_found, reassigned } =
+        let Collected { mut stats, prefixes, survey, subscribers, is_found, reassigned } =
             collected;
         stats.sort_by_key(|(core, _)| *core);
         let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
         let answer = match kind {
             Gather::Acknowledge(answer) => answer,
-            Gather::Settings(_) if refused => AdminAnswer::MemoryLimitUnreachable,
-            Gather::Settings(change) => self.change_settings(change),
             Gather::Reassign => answer_reassign(reassigned),
             Gather::Redirect(redirect) => {
                 return self.begin_redirect(ReplyTo { token, sequence }, &redirect, is_found);
@@ -564,7 +558,7 @@ fn with_snapshot(node: &Node, now: Instant, cores: &[CoreStats], look: impl FnOn
         cluster: node.members().as_deref(),
         now,
         process: &process::stats(node.clock.uptime()),
-        config: &node.config,
+        config: &node.settings(),
         knobs: &knobs,
         slow_log: &node.slow_log(),
         verbosity: node.verbosity(),

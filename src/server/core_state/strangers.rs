@@ -35,7 +35,7 @@ impl CoreState {
     /// closed.
     pub(in crate::server) fn note_stranger(&mut self, token: Token) {
         let (Strangers { queue, added }, max) =
-            (&mut self.strangers, self.node.config.strangers_max());
+            (&mut self.strangers, self.settings.strangers_max());
         queue.push_back((token, self.now));
         *added += 1;
         // Not for each new one: if the queue is full again so soon, nearly all in it are strangers.

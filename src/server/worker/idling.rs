@@ -27,7 +27,7 @@ impl Worker {
             self.sleep(WaitLimit::Until(time));
             return;
         }
-        let limit = self.core.node.config.busy_poll;
+        let limit = self.core.settings.busy_poll;
         if !limit.is_zero()
             && self.core.poll_policy.may_poll()
             && !self.net.queue.taskrun_flag_unreliable()

@@ -9,7 +9,8 @@ use super::super::hints::HintSettings;
 use super::super::hot_keys::HotKeySettings;
 use super::super::quorum::Replication;
 use super::super::record::RetentionTimes;
-use super::leases::LeaseSettings;
+use super::Coordinator;
+use super::leases::{LeaseSettings, Leases};
 use ringlane_ring::RingHash;
 use ringlane_types::hash::HashSecret;
 
@@ -75,6 +76,20 @@ impl CoordinatorSettings {
             core: 0,
             hash_secret,
             ring_hash: RingHash::default(),
+        }
+    }
+}
+
+impl Coordinator {
+    /// Takes from `settings` what can change: the rate of transfers, and what is done about hot keys.
+    pub fn reconfigure(&mut self, settings: &CoordinatorSettings) {
+        assert!(settings.fill_bytes_per_second > 0, "a transfer ends");
+        self.settings.fill_bytes_per_second = settings.fill_bytes_per_second;
+        if std::mem::replace(&mut self.settings.hot_keys, settings.hot_keys) != settings.hot_keys {
+            let hasher = self.settings.hash_secret.table_hasher();
+            self.hot_keys.configure(settings.hot_keys);
+            // A holder may drop its leases at any time.
+            self.leases = Leases::new(settings.hot_keys.cache_bytes_max, hasher);
         }
     }
 }

@@ -622,7 +622,7 @@ commands! {
     /// Returns settings.
     ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN;
     /// Changes settings, all or none.
-    ConfigSet "CONFIG|SET" -4 "maxmemory|maxclients|timeout|notify-keyspace-events|slowlog-log-slower-than|slowlog-max-len VALUE...", None, Keys::NONE, ADMIN;
+    ConfigSet "CONFIG|SET" -4 "NAME VALUE...", None, Keys::NONE, ADMIN;
     /// Resets the statistics.
     ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN;
     /// Is refused: the file of settings is the operator's.

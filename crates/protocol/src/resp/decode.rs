@@ -32,7 +32,6 @@ mod acl;
 mod arrival;
 mod channels;
 mod cluster;
-mod config;
 mod connection;
 mod habits;
 mod invocation;

@@ -266,11 +266,6 @@ pub fn encode_admin(answer: AdminAnswer, out: &mut impl Output) {
         AdminAnswer::LoginRefused => error(WRONG_PASSWORD, out),
         AdminAnswer::FlushNotAllowed => error("NOPERM flushing is switched off", out),
         AdminAnswer::CacheDumpNotAllowed => error("NOPERM listing keys is switched off", out),
-        AdminAnswer::MemoryLimitUnreachable => error(
-            "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - the node cannot have so \
-             little memory, or so much",
-            out,
-        ),
         AdminAnswer::WatchNotAllowed => error("NOPERM watching is switched off", out),
         AdminAnswer::TooManyWatchers => error("ERR this node has too many watchers", out),
         _ => error("ERR not possible", out),

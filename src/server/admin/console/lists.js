@@ -1,7 +1,7 @@
 // The views that are a table: hot keys, clients and settings.
 
 import { ask } from "./api.js";
-import { card, el, empty, field, hint, meter, table, textInput } from "./dom.js";
+import { badge, card, el, empty, field, hint, meter, table, textInput } from "./dom.js";
 import { bytes, count, exact, keyParameter, keyText, span } from "./format.js";
 
 const CLIENTS_SHOWN_MAX = 200;
@@ -72,15 +72,15 @@ export function settings() {
   let shown = "";
   const list = el("dl");
   const filter = textInput({ type: "search", oninput: show });
-  const row = ({ name, value, meaning, flags }) =>
+  const row = ({ name, value, meaning, flags, live, live_values }) =>
     el("div", { class: "setting" },
       el("dt", {}, name),
-      el("dd", {}, value),
-      el("dd", { class: "hint" }, el("div", {}, meaning), flags.map((flag) => el("code", {}, flag))));
+      el("dd", {}, value, live ? [" ", badge("live", "good")] : []),
+      el("dd", { class: "hint" }, el("div", {}, meaning), flags.map((flag) => el("code", { class: flag.slice(2) in live_values ? "live" : "" }, flag))));
 
   function show() {
-    const isWanted = (it) => Object.values(it).join(" ").toLowerCase().includes(filter.value.toLowerCase());
-    const wanted = all.filter(isWanted);
+    const words = (it) => [it.name, it.value, it.meaning, ...it.flags, it.live ? "live" : ""].join(" ");
+    const wanted = all.filter((it) => words(it).toLowerCase().includes(filter.value.toLowerCase()));
     // What has not changed is left alone, so that it can be selected and copied.
     if (JSON.stringify(wanted) === shown) return;
     shown = JSON.stringify(wanted);
@@ -92,6 +92,6 @@ export function settings() {
     show();
   }
 
-  const about = "What this node runs with, and the flags that change it.";
+  const about = "What this node runs with, and the flags that change it. Those that are live, with their flags in bold, can change without a restart.";
   return { nodes: [card("Settings", about, field("Filter", filter), list)], refresh, isStatic: true };
 }

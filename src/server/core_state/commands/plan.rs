@@ -9,7 +9,7 @@ use super::clients::ClientsWalk;
 use super::keys::{KeysWalk, RandomKeyWalk};
 use super::resp_queries;
 use super::walks::Walk;
-use crate::config::SlowLogConfig;
+use crate::config::live::redis;
 use crate::server::core_message::{CoreQuery, ItemsQuery};
 use crate::server::core_state::CoreState;
 use crate::server::core_state::replica_waits::ReplicaQuery;
@@ -18,14 +18,12 @@ use crate::server::tls::Reload;
 use crate::stats::keyspace::KeysTopic;
 use crate::stats::{Snapshot, Topic, memory, stalls};
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand, Classes};
-use ringlane_protocol::resp::{
-    ChannelQuery, ClientFilter, ConfigChange, PopQuery, RespCommand, RespQuery,
-};
+use ringlane_protocol::resp::{ChannelQuery, ClientFilter, PopQuery, RespCommand, RespQuery};
 use ringlane_protocol::text::Dump;
 use ringlane_protocol::watch::WatchFilter;
 use ringlane_protocol::{Reply, ReplyForm};
 use ringlane_shard::ScanCursor;
-use ringlane_types::call::Function;
+use ringlane_types::call::{Arguments, Function};
 use ringlane_types::data::DataWriter;
 use ringlane_types::key::{Database, Databases, KeyBuf};
 use ringlane_types::time::Instant;
@@ -91,10 +89,7 @@ impl CoreState {
                 self.node.set_verbosity(level);
                 CommandPlan::Answer(AdminAnswer::Done)
             }
-            AdminCommand::MemoryLimit { mebibytes } => {
-                let memory_bytes = Some(mebibytes.saturating_mul(1 << 20));
-                self.plan_change(ConfigChange { memory_bytes, ..ConfigChange::default() })
-            }
+            AdminCommand::MemoryLimit { mebibytes } => self.plan_memory_limit(mebibytes),
             AdminCommand::Shutdown { .. } if !permissions.shutdown => {
                 CommandPlan::Answer(AdminAnswer::ShutdownNotEnabled)
             }
@@ -217,7 +212,7 @@ impl CoreState {
                 let until = self.now.after(Duration::from_millis(millis.into()));
                 CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), CoreQuery::Pause(until))
             }
-            RespQuery::SetConfig(change) => self.plan_change(change),
+            RespQuery::SetConfig(arguments) => self.plan_change(arguments),
             RespQuery::Pop(query) => self.plan_pop(&query),
             RespQuery::SwapDatabases(databases) => self.plan_swap(databases),
             RespQuery::SlowLog(query) => {
@@ -278,43 +273,28 @@ impl CoreState {
         }
     }
 
-    /// Plans to change settings. Memory comes first: it is the only one that a core can refuse.
-    fn plan_change(&mut self, change: ConfigChange) -> CommandPlan {
-        let possible = self.node.config.connections_max;
-        if change.connections_max.is_some_and(|wanted| wanted > possible) {
-            let mut answer = Vec::new();
-            DataWriter(&mut answer).error(&format!(
-                "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating \
-                 system is not able to handle the specified number of clients, try with {possible}"
-            ));
-            return CommandPlan::Data(answer);
-        }
-        match change.memory_bytes {
-            None => CommandPlan::Answer(self.change_settings(change)),
-            Some(bytes) => {
-                let share = bytes / u64::from(self.core_count());
-                CommandPlan::AskOne(Gather::Settings(change), CoreQuery::MemoryLimit(share))
-            }
+    fn plan_memory_limit(&self, mebibytes: u64) -> CommandPlan {
+        let wanted = [("memory".into(), mebibytes.to_string())];
+        match self.node.change_settings(&wanted, "cache_memlimit") {
+            Ok(_) => done_everywhere(),
+            Err(_) => CommandPlan::Answer(AdminAnswer::MemoryLimitUnreachable),
         }
     }
 
-    /// Changes settings, for which there is memory.
-    pub(super) fn change_settings(&self, change: ConfigChange) -> AdminAnswer {
-        let mut knobs = self.node.knobs();
-        knobs.memory_bytes = change.memory_bytes.or(knobs.memory_bytes);
-        knobs.connections_max = change.connections_max.or(knobs.connections_max);
-        knobs.idle_timeout_seconds = change.idle_timeout_seconds.or(knobs.idle_timeout_seconds);
-        if let Some(events) = change.keyspace_events {
-            self.node.set_keyspace_events(events);
-        }
-        self.node.change_slow_log(|slow_log| {
-            let old = slow_log.config();
-            slow_log.configure(SlowLogConfig {
-                threshold_micros: change.slow_micros.map_or(old.threshold_micros, i64::from),
-                entries_max: change.slow_entries_max.map_or(old.entries_max, u32::from),
-            });
+    /// CONFIG SET.
+    fn plan_change(&self, arguments: Arguments<'_>) -> CommandPlan {
+        let outcome = redis::read(arguments).and_then(|wanted| {
+            self.node.change_settings(&wanted, "CONFIG SET").map_err(|why| {
+                // What is checked as a whole has no one culprit: the first that fails alone is named, else the first.
+                let fails = |at: &usize| self.node.check_settings(&wanted[*at..=*at]).is_err();
+                let at = (0..wanted.len()).find(fails).unwrap_or(0);
+                redis::refusal({ arguments }.nth(2 * at).unwrap_or_default(), &why)
+            })
         });
-        AdminAnswer::Done
+        let Err(refusal) = outcome else { return done_everywhere() };
+        let mut answer = Vec::new();
+        DataWriter(&mut answer).error(&refusal);
+        CommandPlan::Data(answer)
     }
 
     fn plan_stats(&mut self, topic: Topic) -> CommandPlan {
@@ -348,6 +328,11 @@ impl CoreState {
 
 fn plan_report(write: fn(&Snapshot<'_>, &mut DataWriter<'_>)) -> CommandPlan {
     CommandPlan::Ask(Gather::Report(write), &[|| CoreQuery::Stats])
+}
+
+/// Answers once every core follows the settings that have just changed.
+fn done_everywhere() -> CommandPlan {
+    CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), CoreQuery::FollowSettings)
 }
 
 fn plan_channel_query(query: ChannelQuery<'_>) -> CommandPlan {

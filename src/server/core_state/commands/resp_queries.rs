@@ -1,5 +1,7 @@
 //! Commands of Redis' protocol about the node and the connection that are answered with data.
 
+use crate::config::Config;
+use crate::config::live::{LIVE, redis};
 use crate::latency::SlowLog;
 use crate::server::core_message::ReplyTo;
 use crate::server::net_ring::Token;
@@ -84,13 +86,12 @@ pub(super) fn answer_slow_log(node: &Node, query: SlowLogQuery) -> Vec<u8> {
     bytes
 }
 
-/// CONFIG GET: what Redis has too and is true here.
+/// CONFIG GET: what Redis has too and is true here, and all that CONFIG SET takes.
 pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
-    let config = &node.config;
-    let memory_bytes = node.knobs().memory_bytes.unwrap_or(config.memory_bytes);
-    let slow_log = node.slow_log().config();
+    let config = node.settings();
+    let Config { memory_bytes, slow_log, .. } = *config;
     let every = config.snapshots.as_ref().and_then(|snapshots| snapshots.every);
-    let settings = [
+    let mut settings = vec![
         ("appendonly", "no".to_owned()),
         (
             "client-output-buffer-limit",
@@ -98,7 +99,8 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ),
         ("databases", config.limits().databases.to_string()),
         ("latency-monitor-threshold", (crate::latency::STALL_MICROS / 1000).to_string()),
-        ("maxclients", node.connections_max().to_string()),
+        ("loglevel", redis::log_level_name(config.log).to_owned()),
+        ("maxclients", config.connections_max.to_string()),
         ("maxmemory", memory_bytes.to_string()),
         ("maxmemory-policy", eviction_name(config.eviction).to_owned()),
         ("notify-keyspace-events", node.keyspace_events().to_string()),
@@ -106,8 +108,13 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ("save", every.map(|every| format!("{} 0", every.as_secs())).unwrap_or_default()),
         ("slowlog-log-slower-than", slow_log.threshold_micros.to_string()),
         ("slowlog-max-len", slow_log.entries_max.to_string()),
-        ("timeout", node.idle_timeout().map_or(0, |timeout| timeout.as_secs()).to_string()),
+        ("timeout", config.idle_timeout.map_or(0, |timeout| timeout.as_secs()).to_string()),
     ];
+    for setting in LIVE {
+        if settings.iter().all(|(name, _)| *name != setting.name) {
+            settings.extend(setting.value(&config).map(|value| (setting.name, value)));
+        }
+    }
     // They were checked when they were read.
     let patterns = patterns.filter_map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
     let patterns: Vec<Pattern> = patterns.collect();

@@ -1,7 +1,7 @@
 //! Commands for the node, or for all keys of a database.
 
 use super::invocation::{Invocation, KEY_LENGTH};
-use super::{Decoded, config, is_key};
+use super::{Decoded, is_key};
 use crate::AdminCommand;
 use crate::resp::options::{Refusal, SYNTAX, integer};
 use crate::resp::{PopQuery, RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery, StallQuery};
@@ -55,7 +55,7 @@ impl<'b> Invocation<'b, '_> {
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
             SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),
-            ConfigSet => self.ask(RespQuery::SetConfig(config::read_change(self.arguments)?)),
+            ConfigSet => self.ask(RespQuery::SetConfig(self.arguments)),
             ConfigRewrite => return Err("ERR this server never writes its configuration".into()),
             ConfigResetStat => self.admin(AdminCommand::Stats { argument: b"reset" }),
             ConfigGet => {

@@ -1,0 +1,73 @@
+//! The configuration file, read again for SIGHUP.
+//!
+//! What counts is what has changed in the file since it was last accepted. Refused: to make the file true again as a
+//! whole, since the same signal is sent for each new certificate, and would undo what operators have set meanwhile.
+
+use std::path::PathBuf;
+
+use ringlane::config::live::{Assignment, LiveSetting};
+use ringlane::server::host::HostFacts;
+use ringlane::server::signals::{FileChanges, SettingsFile};
+
+use super::settings::Settings;
+use super::{file, resolve};
+
+/// The file of a node, and the flags that win over it.
+#[derive(Debug)]
+pub struct ConfigFile {
+    path: PathBuf,
+    flags: Settings,
+    /// Both together, as last accepted.
+    accepted: Settings,
+}
+
+impl ConfigFile {
+    /// The file that has given the settings `merged` together with `flags`.
+    pub fn new(path: PathBuf, flags: Settings, merged: Settings) -> Self {
+        Self { path, flags, accepted: merged }
+    }
+
+    /// The keys whose values differ now. Users and keys are followed by other means, so only their paths count.
+    fn changed_keys(&self, now: &Settings) -> Vec<String> {
+        let users = |it: &Settings| it.auth_file.as_ref().map(|file| file.0.path.clone());
+        let key = |it: &Settings| it.cluster_key_file.as_ref().map(|file| file.path.clone());
+        let mut keys = now.differences(&self.accepted);
+        keys.retain(|name| match name.as_str() {
+            "auth-file" => users(now) != users(&self.accepted),
+            "cluster-key-file" => key(now) != key(&self.accepted),
+            _ => true,
+        });
+        keys.extend((now.verbose != self.accepted.verbose).then(|| "verbose".into()));
+        keys
+    }
+}
+
+impl SettingsFile for ConfigFile {
+    fn read_again(
+        &mut self,
+        accept: &dyn Fn(FileChanges) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let now = self.flags.clone().or(file::read(&self.path).map_err(|error| error.0)?);
+        let shown = self.path.display();
+        let resolved = resolve::resolve(now.clone(), &HostFacts::gather());
+        let config = resolved.map_err(|error| format!("{shown}: {error}"))?.config;
+        let mut changes = FileChanges::default();
+        for key in self.changed_keys(&now) {
+            let name = match key.as_str() {
+                "disable-evictions" => "eviction",
+                "verbose" => "log",
+                name => name,
+            };
+            let assignment = |setting: &LiveSetting| -> Option<Assignment> {
+                Some((setting.name.into(), setting.value(&config)?))
+            };
+            match LiveSetting::named(name).and_then(assignment) {
+                Some(assignment) => changes.live.push(assignment),
+                None => changes.fixed.push(key),
+            }
+        }
+        accept(changes).map_err(|why| format!("{shown}: {why}"))?;
+        self.accepted = now;
+        Ok(())
+    }
+}

@@ -1,0 +1,70 @@
+//! The limits of memory and items: each core's part, and what they must have in common.
+
+use super::size::Size;
+use super::{
+    CORE_MEMORY_BYTES_MAX, CORE_MEMORY_BYTES_MIN, Config, ConfigError, ITEM_BYTES_MAX_RANGE,
+    require,
+};
+
+impl Config {
+    /// The bytes to which the memory of a core can be raised, if that is more than it has.
+    pub fn core_memory_bytes_max(&self) -> Option<u64> {
+        let most = self.memory_bytes_max.filter(|&most| most > self.memory_bytes)?;
+        Some(most / self.core_count() as u64)
+    }
+
+    /// The most items of core `core`. The parts of all cores add up to the limit.
+    pub fn core_items_max(&self, core: usize) -> Option<u64> {
+        let cores = self.core_count() as u64;
+        self.items_max.map(|items| (u64::from(items) + core as u64) / cores)
+    }
+
+    pub(super) fn check_memory(&self) -> Result<(), ConfigError> {
+        let (least, most) = ITEM_BYTES_MAX_RANGE;
+        let item = self.item_bytes_max as u64;
+        require((least..=most).contains(&item), || {
+            format!(
+                "an item size limit of {} is out of range: use {} to {}",
+                Size(item),
+                Size(least),
+                Size(most)
+            )
+        })?;
+        let core_count = self.core_count() as u64;
+        let cores = if core_count == 1 { "1 core".into() } else { format!("{core_count} cores") };
+        let per_core = self.memory_bytes / core_count;
+        require(per_core >= CORE_MEMORY_BYTES_MIN, || {
+            format!(
+                "{} of memory is too little for {cores}: give at least {} or use fewer cores",
+                Size(self.memory_bytes),
+                Size(CORE_MEMORY_BYTES_MIN * core_count)
+            )
+        })?;
+        require(per_core <= CORE_MEMORY_BYTES_MAX, || {
+            format!(
+                "{} of memory is too much for {cores}: give at most {} or use more cores",
+                Size(self.memory_bytes),
+                Size(CORE_MEMORY_BYTES_MAX * core_count)
+            )
+        })?;
+        let most = self.memory_bytes_max.unwrap_or(self.memory_bytes);
+        require(self.memory_bytes <= most, || {
+            format!(
+                "{} of memory exceeds --memory-max, which is {}: give less, or start with a higher one",
+                Size(self.memory_bytes),
+                Size(most)
+            )
+        })?;
+        require(self.items_max.is_none_or(|items| u64::from(items) >= core_count), || {
+            format!("--max-entries leaves a core no item: give at least {core_count}")
+        })?;
+        require(item <= per_core / 2, || {
+            format!(
+                "an item size limit of {} needs twice that memory per core: give at least {} of \
+                 memory for {cores}, or use fewer cores",
+                Size(item),
+                Size(item * 2 * core_count)
+            )
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! `/config`: the settings as they are now, and `PATCH` to change some.
+//!
+//! A change needs the right to CONFIG SET. A node without users takes changes from its own machine only, since its
+//! admin port may be open to more people than its client ports are; and none takes them from a web page.
+
+use serde_json::{Map, Value, json};
+
+use super::login::Visitor;
+use super::reports::{bad_request, json_response};
+use super::{Admin, meanings};
+use crate::config::describe;
+use crate::config::live::{Assignment, LiveSetting, SettingChange};
+use crate::config::values::printable;
+use crate::server::control_mesh::StatsRequest;
+use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
+use ringlane_protocol::resp::RespCommand;
+
+/// Longest body of a change in bytes; a longer one is refused unread.
+const BODY_BYTES_MAX: usize = 8 << 10;
+
+/// Whether a request asks for a change.
+pub(super) fn is_change(request: &HttpRequest<'_>) -> bool {
+    request.method == Method::Patch && request.path() == b"/config"
+}
+
+/// The length of the body, if the request is a change whose body is read.
+pub(super) fn body_bytes(request: &HttpRequest<'_>) -> Option<usize> {
+    request.body_bytes.filter(|&bytes| bytes <= BODY_BYTES_MAX && is_change(request))
+}
+
+impl Admin {
+    /// The lines of `ringlane check`, each with those of its flags that can change and their values.
+    pub(super) fn settings(&self) -> Value {
+        let (config, mut settings) = (self.node.settings(), Vec::new());
+        describe::each_setting(&config, |name, value| {
+            let (flags, meaning) = meanings::of(name).unwrap_or_default();
+            let flags: Vec<_> = flags.split_whitespace().collect();
+            let live = flags.iter().filter_map(|flag| LiveSetting::named(&flag[2..]));
+            let values: Map<_, _> =
+                live.map(|it| (it.name.into(), it.value(&config).into())).collect();
+            settings.push(json!({
+                "name": name,
+                "value": value,
+                "flags": flags,
+                "meaning": meaning,
+                "live": !values.is_empty(),
+                "live_values": values,
+            }));
+        });
+        json!({ "settings": settings })
+    }
+
+    /// Changes settings, and tells which have changed.
+    ///
+    /// # Errors
+    /// The refusal; then none has.
+    pub(super) async fn change(
+        &self,
+        request: &HttpRequest<'_>,
+        body: &[u8],
+        visitor: &Visitor<'_>,
+    ) -> Result<HttpResponse, HttpResponse> {
+        let forbidden = |why| Err(HttpResponse::text(HttpStatus::Forbidden, why));
+        if request.has_origin {
+            return forbidden("settings are not taken from web pages");
+        }
+        let by = match self.identify(request, visitor).await? {
+            Some(user) => {
+                self.check_right(&user, &RespCommand::ConfigSet.spec().command)?;
+                format!("PATCH /config of user {}", user.name.escape_ascii())
+            }
+            None if visitor.is_local => "PATCH /config".into(),
+            None => {
+                return forbidden("without --auth-file, settings are taken from this machine only");
+            }
+        };
+        let wanted = read(body).map_err(|why| bad_request(&why))?;
+        let changes = self.node.change_settings(&wanted, &by).map_err(|why| bad_request(&why))?;
+        // A core that has answered follows them. One that is late will.
+        let _ = self.collect(StatsRequest::Totals).await;
+        let row =
+            |SettingChange { name, old, new }| json!({ "name": name, "old": old, "new": new });
+        Ok(json_response(json!({ "changed": changes.into_iter().map(row).collect::<Value>() })))
+    }
+}
+
+fn read(body: &[u8]) -> Result<Vec<Assignment>, String> {
+    let object: Map<String, Value> = serde_json::from_slice(body).map_err(|_| {
+        r#"send a JSON object such as {"memory": "2GiB"}, of at most 8KiB and with its Content-Length"#
+    })?;
+    let assignment = |(name, value): (String, Value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Number(number) => Ok((name, number.to_string())),
+        Value::Null => Ok((name, "none".into())),
+        _ => Err(format!("{} needs a string or a number", printable(&name))),
+    };
+    object.into_iter().map(assignment).collect()
+}

@@ -1,0 +1,35 @@
+//! A core follows the settings of its node.
+
+use super::CoreState;
+use ringlane_engine::AskedKeys;
+
+impl CoreState {
+    /// Takes the settings of the node, if they have changed.
+    #[inline]
+    pub(in crate::server) fn follow_settings(&mut self) {
+        if self.node.settings_news() != self.settings_news {
+            self.take_settings();
+        }
+    }
+
+    #[cold]
+    pub(in crate::server) fn take_settings(&mut self) {
+        // First, so that a change in between is taken twice rather than not at all.
+        self.settings_news = self.node.settings_news();
+        let old = std::mem::replace(&mut self.settings, self.node.settings());
+        let (new, engine) = (&*self.settings, &mut self.engine);
+        let (core, secret) = (engine.config().core as usize, engine.config().hash_secret.clone());
+        let is_possible = engine.shard.set_memory_limit(new.shard().memory_bytes);
+        assert!(is_possible, "the limit was checked");
+        engine.shard.set_eviction(new.eviction, new.lfu);
+        engine.shard.set_items_max(new.core_items_max(core));
+        engine.set_default_ttl(new.default_ttl);
+        let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
+        if cluster.hot_keys.window != old.hot_keys.window {
+            engine.asked_keys = AskedKeys::new(cluster.hot_keys.window, &secret);
+        }
+        if let Some(coordinator) = engine.coordinator_mut() {
+            coordinator.reconfigure(&cluster.coordinator(core, new.core_count(), secret));
+        }
+    }
+}
