@@ -38,6 +38,8 @@ mod reads;
 mod relay;
 #[path = "cluster/sealed.rs"]
 mod sealed;
+#[path = "cluster/settings.rs"]
+mod settings;
 #[path = "cluster/steering.rs"]
 mod steering;
 #[path = "cluster/topology.rs"]

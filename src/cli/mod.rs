@@ -65,8 +65,8 @@ impl std::error::Error for CliError {}
     version,
     about = "A distributed in-memory cache server, compatible with memcached clients.",
     after_help = format!(
-        "These can change while the server runs, by SIGHUP, CONFIG SET or the admin port: {}. All \
-         others need a restart.",
+        "These can change while the server runs, by the admin port and, but for the quorums, by SIGHUP or \
+         CONFIG SET: {}. All others need a restart.",
         ringlane::config::live::names()
     ),
     args_conflicts_with_subcommands = true,

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use ringlane::config::live::{Assignment, LiveSetting};
+use ringlane::config::live::{Assignment, LiveSetting, is_agreed};
 use ringlane::server::host::HostFacts;
 use ringlane::server::signals::{FileChanges, SettingsFile};
 
@@ -61,7 +61,7 @@ impl SettingsFile for ConfigFile {
             let assignment = |setting: &LiveSetting| -> Option<Assignment> {
                 Some((setting.name.into(), setting.value(&config)?))
             };
-            match LiveSetting::named(name).and_then(assignment) {
+            match LiveSetting::named(name).filter(|_| !is_agreed(name)).and_then(assignment) {
                 Some(assignment) => changes.live.push(assignment),
                 None => changes.fixed.push(key),
             }

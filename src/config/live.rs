@@ -11,6 +11,7 @@ use super::values::{
     printable,
 };
 use super::{ClusterConfig, Config, ConfigError, require};
+use ringlane_cluster::quorum::Replication;
 
 pub mod redis;
 #[cfg(test)]
@@ -79,6 +80,30 @@ pub const LIVE: &[LiveSetting] = &[
     live!("hot-key-threshold", cluster.hot_keys.threshold, show, count),
     live!("hot-key-memory", cluster.hot_keys.cache_bytes_max, show_size, size),
     live!("hot-key-age", cluster.hot_keys.cache_age_max, show_duration, duration),
+    LiveSetting {
+        name: "write-quorum",
+        show: |config| Some(show(config.cluster.as_ref()?.replication.write_quorum())),
+        set: |config, text| {
+            quorum(
+                config,
+                text,
+                |old, write| old.with_quorums(write, old.read_quorum()),
+                Replication::write_quorum,
+            )
+        },
+    },
+    LiveSetting {
+        name: "read-quorum",
+        show: |config| Some(show(config.cluster.as_ref()?.replication.read_quorum())),
+        set: |config, text| {
+            quorum(
+                config,
+                text,
+                |old, read| old.with_quorums(old.write_quorum(), read),
+                Replication::read_quorum,
+            )
+        },
+    },
 ];
 
 /// A name and its new value.
@@ -138,6 +163,11 @@ pub fn differences(old: &Config, new: &Config) -> Vec<SettingChange> {
     LIVE.iter().filter_map(change).filter(|change| change.old != change.new).collect()
 }
 
+/// Whether the setting with this name is one of the whole cluster, on which the members agree.
+pub fn is_agreed(name: &str) -> bool {
+    matches!(name, "write-quorum" | "read-quorum")
+}
+
 /// The names of all, separated by commas.
 pub fn names() -> String {
     LIVE.iter().map(|setting| setting.name).collect::<Vec<_>>().join(", ")
@@ -149,6 +179,23 @@ fn shortened(text: &str) -> String {
 
 fn cluster(config: &mut Config) -> &mut ClusterConfig {
     config.cluster.as_mut().expect("the setting has a value")
+}
+
+/// Sets one of the quorums by `with`, if `of` then finds it unchanged.
+fn quorum(
+    config: &mut Config,
+    text: &str,
+    with: fn(Replication, u8) -> Replication,
+    of: fn(Replication) -> u8,
+) -> Result<(), String> {
+    let replication = &mut cluster(config).replication;
+    let allowed = of(with(*replication, 0))..=replication.replicas();
+    let wanted = text.parse().ok().filter(|wanted| allowed.contains(wanted)).ok_or_else(|| {
+        let (least, most) = allowed.into_inner();
+        format!("is out of range: use {least}, with which the cluster was started, to {most}, its replicas")
+    })?;
+    *replication = with(*replication, wanted);
+    Ok(())
 }
 
 /// What a flag says by its absence needs a word here.

@@ -281,8 +281,8 @@ impl Admin {
         let members = self.node.members();
         // Until the governor has told of its cluster, this node belongs to none.
         let members = members.as_deref().cloned().unwrap_or_default();
-        let cluster = self.node.config.cluster.as_ref();
-        let cluster = cluster.map(|cluster| (&members, cluster.replication));
+        let cluster =
+            self.node.settings().cluster.as_ref().map(|cluster| (&members, cluster.replication));
         health::report(self.node.is_leaving(), cluster, self.node.clock.now())
     }
 

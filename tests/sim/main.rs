@@ -108,6 +108,14 @@ fn acknowledged_writes_survive_and_replicas_converge() {
 }
 
 #[test]
+fn promises_hold_while_the_quorums_change() {
+    let count = setting("RINGLANE_SIM_SEEDS").unwrap_or(100) / 10;
+    let options = |seed| Options { changes_quorums: true, ..Options::of_seed(seed) };
+    let totals = run_seeds(1, count, options).0;
+    assert!(totals.quorum_changes > count && totals.acknowledged > count * 50, "{totals:?}");
+}
+
+#[test]
 fn no_two_steps_of_a_contended_counter_lead_to_the_same_number() {
     let count =
         setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 20 } else { 300 });

@@ -69,6 +69,8 @@ pub struct Options {
     pub forgets_early: bool,
     /// Whether clients ask for transactions, and for single keys of those.
     pub transactions: bool,
+    /// Whether operators keep raising the quorums and taking that back.
+    pub changes_quorums: bool,
     pub keeps_hints: bool,
     pub compare_every: Duration,
     pub sabotage: Option<Sabotage>,
@@ -99,6 +101,7 @@ impl Options {
             leases: random.random_range(0..3) == 0,
             forgets_early: random.random_range(0..6) == 0,
             transactions: false,
+            changes_quorums: false,
             keeps_hints: true,
             compare_every: Duration::from_secs(2),
             sabotage: None,
@@ -150,6 +153,8 @@ pub struct Figures {
     pub leased_reads: u64,
     pub leases_revoked: u64,
     pub promotions: u64,
+    /// The most changes of the quorums that a node was seen to know.
+    pub quorum_changes: u64,
     /// Nodes that were forgotten, and have dropped their records.
     pub redundant: u64,
     /// Bytes of gossip, and of frames between governors.
@@ -185,6 +190,7 @@ impl Figures {
         self.leased_reads += other.leased_reads;
         self.leases_revoked += other.leases_revoked;
         self.promotions += other.promotions;
+        self.quorum_changes += other.quorum_changes;
         self.redundant += other.redundant;
         self.governor_bytes += other.governor_bytes;
         self.events += other.events;

@@ -248,6 +248,7 @@ impl Governor {
                 self.settings.weight = weight;
                 self.round(now, effects);
             }
+            GovernorEvent::SetQuorums(write, read) => self.set_quorums(write, read, now, effects),
             GovernorEvent::Promote => self.promote(now, effects),
             GovernorEvent::Hot(point) => {
                 self.hot_here.note([point.0], now);

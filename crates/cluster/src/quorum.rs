@@ -1,19 +1,50 @@
 //! Quorums: how many replicas must answer, and what follows from that.
 
 use ringlane_types::request::Consistency;
+use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// How many replicas store a key and how many must participate in an operation. Valid: no quorum is
 /// zero or above the number of replicas.
+///
+/// What a cluster promises, and how it copies ranges, follows from the quorums that all its nodes were started with.
+/// Its roster can raise them, which is as if every client asked for more: no promise can break by that, or when it is
+/// taken back. Refused: going below, since a smaller read quorum would miss what was written before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
     replicas: u8,
     write_quorum: u8,
     read_quorum: u8,
+    /// The quorums in effect: at least those above.
+    writes: u8,
+    reads: u8,
+}
+
+/// The quorums that the members have agreed on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AgreedQuorums {
+    /// How often they have; a request for a number that is taken has no effect.
+    pub number: u64,
+    /// Replicas that must acknowledge a write; 0 for as many as at the start.
+    pub write: u8,
+    /// The same for a read.
+    pub read: u8,
+}
+
+impl AgreedQuorums {
+    pub(crate) fn write_to(self, out: &mut impl Writer) {
+        out.put_u64(self.number);
+        out.put_u8(self.write);
+        out.put_u8(self.read);
+    }
+
+    pub(crate) fn read_from(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(Self { number: reader.u64()?, write: reader.u8()?, read: reader.u8()? })
+    }
 }
 
 impl Default for Replication {
     fn default() -> Self {
-        Self { replicas: 1, write_quorum: 1, read_quorum: 1 }
+        Self { replicas: 1, write_quorum: 1, read_quorum: 1, writes: 1, reads: 1 }
     }
 }
 
@@ -29,10 +60,29 @@ impl Replication {
             && read_quorum >= 1
             && read_quorum <= replicas
         {
-            Some(Self { replicas, write_quorum, read_quorum })
+            Some(Self {
+                replicas,
+                write_quorum,
+                read_quorum,
+                writes: write_quorum,
+                reads: read_quorum,
+            })
         } else {
             None
         }
+    }
+
+    /// With these quorums in effect, as far as they are between those of the start and the number of replicas.
+    #[must_use]
+    pub fn with_quorums(self, write: u8, read: u8) -> Self {
+        let writes = write.clamp(self.write_quorum, self.replicas);
+        Self { writes, reads: read.clamp(self.read_quorum, self.replicas), ..self }
+    }
+
+    /// With the quorums that have been agreed on.
+    #[must_use]
+    pub fn as_agreed(self, agreed: AgreedQuorums) -> Self {
+        self.with_quorums(agreed.write, agreed.read)
     }
 
     /// Replicas of each key.
@@ -42,17 +92,17 @@ impl Replication {
 
     /// Replicas that must acknowledge a write.
     pub const fn write_quorum(self) -> u8 {
-        self.write_quorum
+        self.writes
     }
 
     /// Replicas that must answer a read.
     pub const fn read_quorum(self) -> u8 {
-        self.read_quorum
+        self.reads
     }
 
     /// Replicas that must be alive for both reads and writes to be served.
     pub fn larger_quorum(self) -> u8 {
-        self.write_quorum.max(self.read_quorum)
+        self.writes.max(self.reads)
     }
 
     /// Every read quorum shares a replica with every write quorum, and there is more than one
@@ -108,12 +158,12 @@ impl Replication {
 
     /// Acknowledgements that a write with this consistency needs.
     pub const fn writes_for(self, consistency: Consistency) -> u8 {
-        self.needed(consistency, self.write_quorum)
+        self.needed(consistency, self.writes)
     }
 
     /// Answers that a read with this consistency needs.
     pub const fn reads_for(self, consistency: Consistency) -> u8 {
-        self.needed(consistency, self.read_quorum)
+        self.needed(consistency, self.reads)
     }
 
     const fn needed(self, consistency: Consistency, configured: u8) -> u8 {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::identity::{Boot, NodeKey};
+use super::quorum::AgreedQuorums;
 use super::version::TieBreaker;
 use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
@@ -86,6 +87,8 @@ pub enum RosterChange {
         /// Which start of its process.
         boot: Boot,
     },
+    /// Use these quorums, unless others have got their number first.
+    Quorums(AgreedQuorums),
 }
 
 /// The members in one epoch. An immutable value.
@@ -95,6 +98,8 @@ pub struct Roster {
     pub epoch: u64,
     /// Digest of the previous roster; a random number for the first.
     pub parent: u64,
+    /// The quorums in effect.
+    pub quorums: AgreedQuorums,
     /// The first slot to try for the next member.
     next_slot: u16,
     /// Sorted by id.
@@ -107,7 +112,8 @@ impl Roster {
     pub fn initial(founder: RosterMember, random: u64) -> Self {
         assert!(founder.key == NodeKey::of(&founder.id), "a member is known by its id");
         let members = vec![RosterMember { slot: 0, ..founder }];
-        Self { epoch: 1, parent: random, next_slot: 1, members, digest: 0 }.with_digest()
+        let quorums = AgreedQuorums::default();
+        Self { epoch: 1, parent: random, quorums, next_slot: 1, members, digest: 0 }.with_digest()
     }
 
     /// The members, sorted by id.
@@ -149,6 +155,7 @@ impl Roster {
             RosterChange::Replace { key, boot } => {
                 !self.has(*key, *boot) || !self.others_hold_keys(*key) || self.is_replaced(*key)
             }
+            RosterChange::Quorums(wanted) => self.quorums.number >= wanted.number,
             RosterChange::Remove { key, boot } => {
                 !self.has(*key, *boot) || !self.others_hold_keys(*key)
             }
@@ -187,12 +194,13 @@ impl Roster {
                     let replaced = members.find(|member| member.key == *key);
                     replaced.expect("not settled, so a member").weight = 0;
                 }
+                RosterChange::Quorums(wanted) => next.quorums = *wanted,
                 RosterChange::Remove { key, .. } => {
                     next.members.retain(|member| member.key != *key)
                 }
             }
         }
-        if next.members == self.members {
+        if next.members == self.members && next.quorums == self.quorums {
             return None;
         }
         next.epoch = self.epoch + 1;
@@ -278,6 +286,7 @@ impl Roster {
                 }
             }
         }
+        self.quorums.write_to(out);
     }
 
     /// Decodes one from a message; rejects rosters that cannot have been decided.
@@ -306,7 +315,8 @@ impl Roster {
             }
         };
         let members = (0..count).map(member).collect::<Result<Vec<_>, _>>()?;
-        let roster = Self { epoch, parent, next_slot, members, digest: 0 }.with_digest();
+        let quorums = AgreedQuorums::read_from(reader)?;
+        let roster = Self { epoch, parent, quorums, next_slot, members, digest: 0 }.with_digest();
         if roster.is_well_formed() { Ok(roster) } else { Err(CodecError::Unknown) }
     }
 }
@@ -362,6 +372,10 @@ impl RosterChange {
                 out.put_u64(key.0);
                 out.put_u64(boot.0);
             }
+            RosterChange::Quorums(quorums) => {
+                out.put_u8(4);
+                quorums.write_to(out);
+            }
             RosterChange::Replace { key, boot } => {
                 out.put_u8(3);
                 out.put_u64(key.0);
@@ -384,6 +398,7 @@ impl RosterChange {
             3 => {
                 Ok(RosterChange::Replace { key: NodeKey(reader.u64()?), boot: Boot(reader.u64()?) })
             }
+            4 => AgreedQuorums::read_from(reader).map(RosterChange::Quorums),
             _ => Err(CodecError::Unknown),
         }
     }

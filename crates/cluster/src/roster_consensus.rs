@@ -159,7 +159,7 @@ impl RosterConsensus {
         self.requests.retain(|request| match request.change {
             RosterChange::Replace { .. } => false,
             RosterChange::Remove { key, .. } => key == self.me,
-            RosterChange::Add(_) => true,
+            RosterChange::Add(_) | RosterChange::Quorums(_) => true,
         });
     }
 

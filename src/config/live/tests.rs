@@ -1,7 +1,8 @@
 use super::*;
 
 fn member() -> Config {
-    let cluster = ClusterConfig::new("127.0.0.2:7000".parse().expect("an address"));
+    let mut cluster = ClusterConfig::new("127.0.0.2:7000".parse().expect("an address"));
+    cluster.replication = Replication::new(3, 2, 1).expect("valid");
     Config { cluster: Some(cluster), memory_bytes_max: Some(2 << 30), ..Config::default() }
 }
 
@@ -12,7 +13,7 @@ fn change(config: &Config, wanted: &[(&str, &str)]) -> Result<Config, String> {
 
 #[test]
 fn each_setting_changes_alone_and_can_be_given_as_it_is_shown() {
-    let values = "2GiB 7 lfu 3 0 60 20000 5 0 AKE debug -1 3 8MiB 1500ms 9 1MiB 0s";
+    let values = "2GiB 7 lfu 3 0 60 20000 5 0 AKE debug -1 3 8MiB 1500ms 9 1MiB 0s 3 2";
     assert_eq!(values.split(' ').count(), LIVE.len());
     for (setting, value) in LIVE.iter().zip(values.split(' ')) {
         let new = change(&member(), &[(setting.name, value)]).expect(setting.name);
@@ -34,6 +35,7 @@ fn a_change_is_checked_as_a_whole() {
         (&alone, "max-entries", "1", "at least 2"),
         (&alone, "busy-poll", "20000", "at most 10000"),
         (&alone, "hot-key-age", "1s", "standalone"),
+        (&member(), "write-quorum", "1", "use 2, with which the cluster was started, to 3"),
         (&member(), "rebalance-rate", "1k", "1MiB or more"),
         (&Config { item_bytes_max: 8 << 20, ..member() }, "memory", "10", "needs twice"),
     ] {

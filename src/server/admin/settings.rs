@@ -9,7 +9,7 @@ use super::login::Visitor;
 use super::reports::{bad_request, json_response};
 use super::{Admin, meanings};
 use crate::config::describe;
-use crate::config::live::{Assignment, LiveSetting, SettingChange};
+use crate::config::live::{self, Assignment, LiveSetting, SettingChange};
 use crate::config::values::printable;
 use crate::server::control_mesh::StatsRequest;
 use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
@@ -74,13 +74,38 @@ impl Admin {
                 return forbidden("without --auth-file, settings are taken from this machine only");
             }
         };
-        let wanted = read(body).map_err(|why| bad_request(&why))?;
-        let changes = self.node.change_settings(&wanted, &by).map_err(|why| bad_request(&why))?;
+        let mut wanted = read(body).map_err(|why| bad_request(&why))?;
+        let agreed = self.agree_on_quorums(&wanted, &by).await?;
+        wanted.retain(|(name, _)| !live::is_agreed(name));
+        let mut changes =
+            self.node.change_settings(&wanted, &by).map_err(|why| bad_request(&why))?;
+        changes.extend(agreed);
         // A core that has answered follows them. One that is late will.
         let _ = self.collect(StatsRequest::Totals).await;
         let row =
             |SettingChange { name, old, new }| json!({ "name": name, "old": old, "new": new });
         Ok(json_response(json!({ "changed": changes.into_iter().map(row).collect::<Value>() })))
+    }
+
+    /// Checks all that is `wanted`, and has the members agree on the quorums among it. That comes first, since only
+    /// it can fail afterwards.
+    async fn agree_on_quorums(
+        &self,
+        wanted: &[Assignment],
+        by: &str,
+    ) -> Result<Vec<SettingChange>, HttpResponse> {
+        let old = self.node.settings();
+        let new = self.node.check_settings(wanted).map_err(|why| bad_request(&why))?;
+        let mut changes = live::differences(&old, &new);
+        changes.retain(|change| live::is_agreed(change.name));
+        if let Some(cluster) = new.cluster.as_ref().filter(|_| !changes.is_empty()) {
+            let conflict = |why: &str| HttpResponse::text(HttpStatus::Conflict, why);
+            let driver =
+                self.cluster.get().ok_or_else(|| conflict("this node has no cluster yet"))?;
+            log::info!("{by} asks the members for other quorums");
+            driver.agree_on(cluster.replication).await.map_err(|why| conflict(&why))?;
+        }
+        Ok(changes)
     }
 }
 

@@ -275,6 +275,9 @@ impl ClusterDriver {
                     *self.party.borrow_mut() = Arc::new(party);
                     self.state.borrow_mut().node_links.clear();
                 }
+                if let GovernorNotice::ViewChanged(view) = &notice {
+                    self.node.note_quorums(view.roster().quorums);
+                }
                 self.send_to_cores(|| CoreCommand::Notice(notice.clone()));
                 self.mesh.notify();
             }

@@ -66,7 +66,8 @@ pub(super) fn slot_map(
     governor: &Governor,
     view: &ClusterView,
 ) -> Option<Arc<SlotMap>> {
-    let config = node.config.cluster.as_ref().filter(|_| node.config.redis_cluster)?;
+    let settings = node.settings();
+    let config = settings.cluster.as_ref().filter(|_| settings.redis_cluster)?;
     let (alive, needed) = alive_and_needed(view, config.replication);
     let (ring, former) = (governor.view()?, node.slot_map());
     Some(SlotMap::of_cluster(view, ring.ring(), &config.node_id, alive >= needed, former))

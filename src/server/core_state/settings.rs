@@ -1,5 +1,7 @@
 //! A core follows the settings of its node.
 
+use std::rc::Rc;
+
 use super::CoreState;
 use ringlane_engine::AskedKeys;
 
@@ -25,6 +27,7 @@ impl CoreState {
         engine.shard.set_items_max(new.core_items_max(core));
         engine.set_default_ttl(new.default_ttl);
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
+        self.limits = Rc::new(new.limits());
         if cluster.hot_keys.window != old.hot_keys.window {
             engine.asked_keys = AskedKeys::new(cluster.hot_keys.window, &secret);
         }

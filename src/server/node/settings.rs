@@ -3,8 +3,8 @@
 //! A change replaces the whole [`Config`] and counts up; each core compares that count once a turn, and then takes
 //! what concerns it. So the request path reads no setting that another thread writes.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard};
 
 use log::Level;
 
@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::config::live::{self, Assignment, SettingChange};
 use crate::server::doorbell::Doorbell;
 use crate::server::host;
+use ringlane_cluster::quorum::AgreedQuorums;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
 
@@ -37,11 +38,33 @@ impl Node {
         wanted: &[Assignment],
         by: &str,
     ) -> Result<Vec<SettingChange>, String> {
-        let mut settings = self.settings.lock().expect("a panic ends the process");
+        if let Some((name, _)) = wanted.iter().find(|(name, _)| live::is_agreed(name)) {
+            return Err(format!(
+                "{name} is agreed by the members: use PATCH /config on the admin port"
+            ));
+        }
+        let settings = self.settings.lock().expect("a panic ends the process");
         let new = self.checked(&settings, wanted)?;
+        Ok(self.publish(settings, new, by))
+    }
+
+    /// Shows the quorums of a new roster among the settings. The coordinators take them from the roster itself.
+    pub fn note_quorums(&self, agreed: AgreedQuorums) {
+        let settings = self.settings.lock().expect("a panic ends the process");
+        let mut new = Config::clone(&settings);
+        new.cluster.iter_mut().for_each(|it| it.replication = it.replication.as_agreed(agreed));
+        self.publish(settings, new, "the roster");
+    }
+
+    fn publish(
+        &self,
+        mut settings: MutexGuard<'_, Arc<Config>>,
+        new: Config,
+        by: &str,
+    ) -> Vec<SettingChange> {
         let changes = live::differences(&settings, &new);
         if changes.is_empty() {
-            return Ok(changes);
+            return changes;
         }
         self.keyspace_events.store(new.notifications.keyspace_events.bits(), Ordering::Relaxed);
         self.change_slow_log(|slow_log| slow_log.configure(new.slow_log));
@@ -57,7 +80,7 @@ impl Node {
         self.settings_news.fetch_add(1, Ordering::SeqCst);
         drop(settings);
         self.doorbells.iter().for_each(Doorbell::ring);
-        Ok(changes)
+        changes
     }
 
     /// Whether these settings could be changed.

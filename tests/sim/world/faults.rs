@@ -28,6 +28,14 @@ impl World {
         let spare = replication.write_quorum() - 1;
         let count = self.nodes.len();
         let at = self.random.random_range(0..count);
+        if self.options.changes_quorums {
+            let known = self.nodes[at].governor.roster().map_or(0, |roster| roster.quorums.number);
+            self.figures.quorum_changes = self.figures.quorum_changes.max(known);
+            let [write, read] =
+                [(); 2].map(|()| self.random.random_range(0..=replication.replicas()));
+            self.trace(|| format!("n{at} asks for quorums of {write} and {read}"));
+            self.tell(at, GovernorEvent::SetQuorums(write, read));
+        }
         match self.random.random_range(0..13) {
             0..3 => {
                 self.cut_off(at);

@@ -53,6 +53,7 @@ impl Coordinator {
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
+        self.settings.replication = self.settings.replication.as_agreed(view.roster().quorums);
         self.spreading.on_view(&view);
         self.leases.end_all();
         self.grants.on_view();

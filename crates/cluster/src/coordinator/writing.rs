@@ -490,6 +490,7 @@ impl Coordinator {
             };
         }
         write.stamp = self.topology.stamp();
+        write.needed = self.settings.replication.writes_for(task.asked.consistency);
         task.begin_round();
         write.sent_again = true;
         assert!(self.topology.is_among(&members), "this node still holds the key");

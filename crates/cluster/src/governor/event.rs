@@ -61,6 +61,10 @@ pub enum GovernorEvent<'b> {
     },
     /// A client of this node flushes everything up to this on all nodes.
     Flush(Flushed),
+    /// An operator wants these write and read quorums; see [`Governor::check_quorums`].
+    ///
+    /// [`Governor::check_quorums`]: super::Governor::check_quorums
+    SetQuorums(u8, u8),
     /// This node's weight has changed.
     SetWeight(u32),
     /// This node is to be the first replica of all its keys, until it is restarted or another one is promoted.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use super::{Governor, GovernorEffect, Known};
 use crate::identity::{Identity, NodeKey};
 use crate::keys::Keyring;
-use crate::roster::{Roster, RosterMember};
+use crate::quorum::AgreedQuorums;
+use crate::roster::{Roster, RosterChange, RosterMember};
+use crate::roster_consensus::ConsensusEvent;
 use ringlane_types::time::Instant;
 
 /// Why a change of the members is refused.
@@ -128,7 +130,7 @@ impl Governor {
         let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
         let (dead, replication) = (self.dead_members(roster), self.settings.replication);
         let left = roster.members().len() - dead.len() - usize::from(self.is_in_roster());
-        let needed = usize::from(replication.larger_quorum());
+        let needed = usize::from(replication.as_agreed(roster.quorums).larger_quorum());
         if left == 0 {
             Err(SteeringRefusal::IsLast)
         } else if left < needed {
@@ -138,6 +140,37 @@ impl Governor {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the members can agree on quorums, and then have the `needed` replicas for a request.
+    ///
+    /// # Errors
+    /// Why not, in one sentence.
+    pub fn check_quorums(&self, needed: u8) -> Result<(), String> {
+        let roster = self.roster().filter(|_| self.is_in_roster());
+        let roster = roster.ok_or_else(|| SteeringRefusal::NoCluster.to_string())?;
+        let members = roster.members().len();
+        let alive = members - self.dead_members(roster).len();
+        let needed = usize::from(needed).max(members / 2 + 1);
+        match alive >= needed {
+            true => Ok(()),
+            false => {
+                Err(format!("that takes {needed} members, and {alive} of {members} are alive"))
+            }
+        }
+    }
+
+    /// Requests other quorums, once: who has asked sees whether they come.
+    pub(super) fn set_quorums(
+        &mut self,
+        write: u8,
+        read: u8,
+        now: Instant,
+        effects: &mut Vec<GovernorEffect>,
+    ) {
+        let Some(roster) = self.roster().filter(|_| self.is_in_roster()) else { return };
+        let wanted = AgreedQuorums { number: roster.quorums.number.saturating_add(1), write, read };
+        self.agree(ConsensusEvent::RequestChange(RosterChange::Quorums(wanted)), now, effects);
     }
 
     /// Whether this node is on the roster with a rank above all others.

@@ -12,6 +12,7 @@ use crate::steering::{SteeringCommand, SteeringRequest};
 use ringlane_cluster::governor::{GovernorEvent, SteeringRefusal};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
+use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::view::View;
 use ringlane_ring::WEIGHT_MAX;
 use ringlane_types::log_limiter::LogKind;
@@ -101,6 +102,27 @@ impl ClusterDriver {
             true => format!("{node} is the first replica of all its keys"),
             false => format!("{node} will be promoted after the change that is under way"),
         })
+    }
+
+    /// Has the members agree on the quorums of `wanted`.
+    ///
+    /// # Errors
+    /// Why they have not, in one sentence.
+    pub(crate) async fn agree_on(self: &Rc<Self>, wanted: Replication) -> Result<(), String> {
+        let checked = self.state.borrow().governor.check_quorums(wanted.larger_quorum());
+        checked.map_err(|why| format!("the quorums cannot be changed: {why}"))?;
+        let agreed = || self.view().map(|view| view.roster().quorums).unwrap_or_default();
+        let before = agreed();
+        self.event(GovernorEvent::SetQuorums(wanted.write_quorum(), wanted.read_quorum()));
+        or(self.mesh.until(|| agreed() != before), glommio::timer::sleep(DECISION_WAIT)).await;
+        let why = match agreed() {
+            now if wanted.as_agreed(now) == wanted => return Ok(()),
+            now if now != before => {
+                "have just agreed on other quorums: look at them, and try again"
+            }
+            _ => "have not agreed on the quorums yet, as while items move: look again in 15 s",
+        };
+        Err(format!("the members {why}"))
     }
 
     /// The roster with its ring, once there is a cluster.
