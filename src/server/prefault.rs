@@ -152,7 +152,7 @@ impl Prefaulter {
 
     /// Records that the shard has used this many bytes. Call it often.
     #[inline]
-    fn note_used(&mut self, bytes: usize, now: Instant) {
+    pub(super) fn note_used(&mut self, bytes: usize, now: Instant) {
         if bytes > self.used {
             self.grow(bytes, now);
         }

@@ -217,9 +217,11 @@ impl Shard {
         if self.index.is_retiring() {
             return self.index.clear_retired(self.slab.memory_mut(), steps) || self.add_overflow();
         }
+        let may_merge = self.saving.is_none();
         let merges =
             |_: &u32| !self.tombstones_need_buckets() && self.index.merge(self.slab.memory_mut());
-        if (0..steps).take_while(merges).count() > 0 {
+        // A snapshot counts on buckets that are only ever divided.
+        if may_merge && (0..steps).take_while(merges).count() > 0 {
             return true;
         }
         let (limit, has_page) = (self.allowed_bytes(), self.slab.pages_free() > 0);
@@ -260,7 +262,8 @@ impl Shard {
         let mut untried = (first..end.min(pass.tried)).rev().filter(has_items);
         let Some(page) = untried.find(|&page| self.slab.page(page).held == 0) else {
             let is_used = (first..end).any(|page| self.slab.page_class(page) <= CLASS_INDEX);
-            *vacating = is_used.then(|| Pass { tried: u32::MAX, begins: now.after(PASS_PAUSE) });
+            let has_more = is_used || self.saving.is_some();
+            *vacating = has_more.then(|| Pass { tried: u32::MAX, begins: now.after(PASS_PAUSE) });
             return false;
         };
         let class = self.slab.page_class(page);
