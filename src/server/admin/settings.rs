@@ -102,7 +102,7 @@ impl Admin {
             let conflict = |why: &str| HttpResponse::text(HttpStatus::Conflict, why);
             let driver =
                 self.cluster.get().ok_or_else(|| conflict("this node has no cluster yet"))?;
-            log::info!("{by} asks the members for other quorums");
+            log::info!(kind = "settings"; "{by} asks the members for other quorums");
             driver.agree_on(cluster.replication).await.map_err(|why| conflict(&why))?;
         }
         Ok(changes)
