@@ -243,7 +243,7 @@ fn bits_are_counted_and_found_as_redis_does() {
             ("1 1 BYTE", ":6"),
             ("5 30 BIT", ":17"),
             ("0 -5", ":10"),
-            ("0", "-ERR syntax error"),
+            ("0", ":26"),
         ],
     );
     answers(
