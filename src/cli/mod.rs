@@ -275,7 +275,7 @@ mod tests {
                     -X -W -b 512 -R 20 -f 1.08 -n 32 -B auto -o modern -s /tmp/r.sock -a 0770";
         let long = "--listen 127.0.0.1 --port 11299 --memory 64MiB --max-connections 500 --cores 2 \
                     --max-item-size 2MiB --eviction none -v -v --disable-cas --disable-flush-all \
-                    --enable-shutdown --disable-dumping --backlog 512 \
+                    --enable-shutdown --disable-dumping --disable-watch --backlog 512 \
                     --unix-socket /tmp/r.sock --unix-mode 770";
         let (short, long) = (parse(line), parse(long));
         let mut short = short.expect("the short flags");

@@ -193,6 +193,15 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         SlowLogReset => &[(FLOOD, "SLOWLOG RESET")],
         LatencyHistogram => &[(FLOOD, "LATENCY HISTOGRAM")],
         LatencyLatest => &[(FLOOD, "LATENCY LATEST")],
+        LatencyHistory => &[(FLOOD, "LATENCY HISTORY command")],
+        LatencyReset => &[(FLOOD, "LATENCY RESET")],
+        LatencyDoctor => &[(FLOOD, "LATENCY DOCTOR")],
+        // A connection that watches takes no further commands; `benches/observing.py` measures that.
+        Monitor => &[(LONG, "MONITOR {key}")],
+        // Refused here; `benches/snapshot.py` measures the turns of a snapshot.
+        Save => &[(FLOOD, "SAVE")],
+        BgSave => &[(FLOOD, "BGSAVE")],
+        LastSave => &[(FLOOD, "LASTSAVE")],
         Acl => &[(LONG, "ACL {key}")],
         AclWhoAmI => &[(FLOOD, "ACL WHOAMI")],
         AclCat => &[(FLOOD, "ACL CAT fast")],

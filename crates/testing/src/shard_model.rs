@@ -525,7 +525,7 @@ impl Model {
         }
         let text = value.to_string();
         let grows = text.len() > old.value.len();
-        counters.total_items += u64::from(grows);
+        counters.total_items += u64::from(text.len() != old.value.len());
         let item = self.items.get_mut(key).expect("it is there");
         item.value = text.into();
         item.cas = arithmetic.cas.filter(|&cas| cas != 0).map_or(Cas::Fresh, Cas::Exactly);
