@@ -83,7 +83,11 @@ fn a_batch_is_performed_in_order_on_all_cores_or_not_at_all() {
     for (at, (operation, result)) in operations.iter().zip(&results).enumerate() {
         assert_eq!(result["key"], operation["key"]);
         assert_eq!(result["status"], [404, 200, 200, 200][at % 4], "{result}");
-        assert_eq!(result["value"] == (at / 4).to_string(), at % 4 == 2, "{result}");
+        assert_eq!(
+            result["value"].as_str() == Some(&(at / 4).to_string()),
+            at % 4 == 2,
+            "{result}"
+        );
     }
     assert_eq!(server.connect().stats_of("commands")["http:get:calls"], "500");
     let set = json!({ "op": "set", "key": "a", "value": "1" });

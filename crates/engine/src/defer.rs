@@ -211,10 +211,8 @@ impl Engine {
                 self.note_awaited(sequence, &request);
             }
             let allowance = if limited { Allowance(allowed.bytes) } else { Allowance::FULL };
-            let (request, consistency) = (
-                &request.with_allowance(allowance),
-                deferred.form().consistency(pipeline.consistency),
-            );
+            let request = &request.with_allowance(allowance);
+            let consistency = deferred.form().consistency(pipeline.consistency);
             from = position + 1;
             match point {
                 None => outbox.send(owner, sequence, consistency, request),

@@ -38,15 +38,18 @@ enum Name {
     Function(Function),
 }
 
+/// The key of a request, and what it asks.
+type Awaited = (Box<[u8]>, Asking);
+
 /// Requests that other cores and nodes have, by slot and sequence number.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedAnswers {
-    requests: BTreeMap<(u32, u32), (Box<[u8]>, Asking)>,
+    requests: BTreeMap<(u32, u32), Awaited>,
     bytes: usize,
 }
 
 impl AwaitedAnswers {
-    fn take(&mut self, number: (u32, u32)) -> Option<(Box<[u8]>, Asking)> {
+    fn take(&mut self, number: (u32, u32)) -> Option<Awaited> {
         let (key, asking) = self.requests.remove(&number)?;
         self.bytes -= AWAITED_BYTES + key.len();
         Some((key, asking))

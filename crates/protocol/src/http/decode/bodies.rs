@@ -131,6 +131,7 @@ impl HttpDecoder {
     }
 
     /// The body at the start of `input`, and the bytes that it takes there.
+    #[expect(clippy::result_large_err, reason = "a step, which the caller returns as it is")]
     fn whole_body<'b>(
         &mut self,
         head: &Head<'b>,

@@ -68,25 +68,26 @@ impl<'b> Invocation<'b, '_> {
                 let databases = self.swapped_databases()?;
                 self.ask(RespQuery::SwapDatabases(databases))
             }
-            FlushDb | FlushAll => {
-                // Memory is reclaimed in slices either way.
-                let is_known = |word: &[u8]| {
-                    word.eq_ignore_ascii_case(b"ASYNC") || word.eq_ignore_ascii_case(b"SYNC")
-                };
-                if self.arguments.count() > 1 || !self.arguments.all(is_known) {
-                    return Err(SYNTAX);
-                }
-                let databases = match self.command {
-                    FlushDb => Databases::only(self.database),
-                    _ => Databases::ALL,
-                };
-                self.admin(AdminCommand::FlushAll { databases, at: self.context.now })
-            }
+            FlushDb | FlushAll => return self.flush(),
             AclWhoAmI | AclCat | AclUsers | AclList | AclSetUser | AclDelUser | AclLog => {
                 return self.about_users();
             }
             _ => return self.about_cluster(),
         })
+    }
+
+    /// `FLUSHDB|FLUSHALL [ASYNC|SYNC]`: memory is reclaimed in slices either way.
+    fn flush(mut self) -> Decoded<'b> {
+        let is_known =
+            |word: &[u8]| word.eq_ignore_ascii_case(b"ASYNC") || word.eq_ignore_ascii_case(b"SYNC");
+        if self.arguments.count() > 1 || !self.arguments.all(is_known) {
+            return Err(SYNTAX);
+        }
+        let databases = match self.command {
+            RespCommand::FlushDb => Databases::only(self.database),
+            _ => Databases::ALL,
+        };
+        Ok(self.admin(AdminCommand::FlushAll { databases, at: self.context.now }))
     }
 
     /// `LATENCY subcommand [event...]`
