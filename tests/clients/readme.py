@@ -8,7 +8,7 @@ import time
 
 from harness import binary_from_arguments, free_port, require, require_program, server
 
-require("pymemcache")
+require("pymemcache", "redis")
 require_program("nc")
 
 
@@ -22,7 +22,7 @@ def main():
     with open(os.path.join(root, "README.md")) as file:
         text = file.read()
     with server(binary_from_arguments(), 64, 1) as running:
-        (python,) = blocks(text, "python")
+        python = "".join(blocks(text, "python"))
         python = python.replace("11211", str(running.port))
         done = subprocess.run([sys.executable, "-c", python], capture_output=True, timeout=60)
         assert done.returncode == 0, done.stderr.decode()
