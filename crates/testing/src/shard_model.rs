@@ -418,7 +418,9 @@ impl Model {
             &CallContext { now, value_bytes_max, default_ttl: None },
             &mut scratch,
         );
-        if let Some(item) = self.items.get_mut(key) {
+        // Asking for the type of a value is no use of it.
+        let is_use = call.function != ringlane_types::call::Function::Object;
+        if let Some(item) = self.items.get_mut(key).filter(|_| is_use) {
             item.used = now;
             item.fetched = true;
             match change {
