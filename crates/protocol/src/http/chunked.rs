@@ -60,7 +60,8 @@ impl Expected {
             (Expected::DataEnd, b"") => (0, Some(Expected::Size)),
             (Expected::DataEnd, _) => return Err(MALFORMED),
             (Expected::Trailer, b"") => (0, None),
-            (Expected::Trailer, _) => (0, Some(Expected::Trailer)),
+            (Expected::Trailer, text) if is_field(text) => (0, Some(Expected::Trailer)),
+            (Expected::Trailer, _) => return Err(MALFORMED),
         };
         Ok(Some(Line { bytes: end + 1, data_bytes, next }))
     }
@@ -71,6 +72,12 @@ fn size(line: &[u8]) -> Option<u32> {
     let (digits, rest) = line.split_at(line.iter().take_while(|it| it.is_ascii_hexdigit()).count());
     let is_valid = rest.is_empty() || rest.trim_ascii_start().starts_with(b";");
     u32::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok().filter(|_| is_valid)
+}
+
+/// Whether a line begins with a name and a colon. Another could be the next request in the eyes of a proxy.
+fn is_field(line: &[u8]) -> bool {
+    let name = &line[..memchr::memchr(b':', line).unwrap_or(0)];
+    !name.is_empty() && name.iter().all(u8::is_ascii_graphic)
 }
 
 /// How far an arriving body has been read.

@@ -117,6 +117,7 @@ fn chunks_that_a_proxy_could_read_otherwise_end_the_connection() {
         "1\r\nab\r\n",
         "100000000\r\n",
         "0\r\n\n",
+        "0\r\nGET /cache/a:b HTTP/1.1\r\n\r\n",
         &long,
         &format!("0\r\n{many}"),
     ] {
