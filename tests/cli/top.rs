@@ -35,11 +35,38 @@ impl Drop for Tmux {
     }
 }
 
+fn lacks_tmux() -> bool {
+    let lacks = Command::new("tmux").arg("-V").output().is_err();
+    if lacks {
+        assert_ne!(std::env::var("RINGLANE_CLIENTS").as_deref(), Ok("required"), "no tmux");
+        println!("SKIPPED: there is no tmux");
+    }
+    lacks
+}
+
+#[test]
+fn top_ends_quietly_when_its_terminal_is_closed() {
+    if lacks_tmux() {
+        return;
+    }
+    let server = Server::start(&["-m64", "-t1"]);
+    let tmux = Tmux(format!("ringlane-{}", server.pid()));
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}.code", tmux.0));
+    let _ = fs::remove_file(&file);
+    let (binary, address) = (env!("CARGO_BIN_EXE_ringlane"), server.address());
+    let line = format!("trap '' HUP; {binary} top --address {address}; echo $? >{file:?}");
+    tmux.run(&["new-session", "-d", "-x", "80", "-y", "24", "sh", "-c", &line]);
+    tmux.expect("", &["Requests/s"]);
+    drop(tmux);
+    let code = || fs::read_to_string(&file).unwrap_or_default();
+    server.wait_for("top to end", |_| code().ends_with('\n'));
+    assert_eq!(code(), "0\n");
+}
+
 #[test]
 fn top_shows_each_view_outlives_its_node_and_gives_the_terminal_back() {
-    if Command::new("tmux").arg("-V").output().is_err() {
-        assert_ne!(std::env::var("RINGLANE_CLIENTS").as_deref(), Ok("required"), "no tmux");
-        return println!("SKIPPED: there is no tmux");
+    if lacks_tmux() {
+        return;
     }
     let cluster = format!("--cluster-listen=127.0.0.1:{}", free_port());
     let server = Server::start(&[

@@ -103,10 +103,12 @@ fn show(mut screen: Screen, node: NodeArguments, every: Duration) -> io::Result<
         let news = |signal| if signal == SIGWINCH { News::Resized } else { News::End };
         signals.forever().try_for_each(|signal| for_signals.send(news(signal)))
     })?;
-    loop {
-        terminal.draw(|frame| drawing::draw(&mut screen, frame))?;
+    let outcome = loop {
+        if let Err(error) = terminal.draw(|frame| drawing::draw(&mut screen, frame)) {
+            break Err(error);
+        }
         match news.recv() {
-            Ok(News::Key(Key::Char('q') | Key::Ctrl('c')) | News::End) | Err(_) => return Ok(()),
+            Ok(News::Key(Key::Char('q') | Key::Ctrl('c')) | News::End) | Err(_) => break Ok(()),
             Ok(News::Key(key)) => {
                 if screen.press(key) {
                     let _ = wish.send(screen.tab);
@@ -115,7 +117,13 @@ fn show(mut screen: Screen, node: NodeArguments, every: Duration) -> io::Result<
             Ok(News::Reading(reading)) => screen.take(*reading),
             Ok(News::Resized) => {}
         }
+    };
+    // One that has hung up cannot be given back, and the libraries panic when they try.
+    if !io::stdout().is_terminal() {
+        std::mem::forget(terminal);
+        return Ok(());
     }
+    outcome
 }
 
 /// Asks at its pace, and for a view at once when it is chosen.
