@@ -65,6 +65,8 @@ fn refusal(line: &str) -> io::Error {
         _ if line == UNAUTHENTICATED => ErrorKind::PermissionDenied.into(),
         Some(("CLIENT_ERROR" | "SERVER_ERROR" | "ERROR", why)) => io::Error::other(why),
         Some(("-ERR" | "-NOAUTH", _)) => ErrorKind::Unsupported.into(),
+        // Redis has a WATCH, too.
+        _ if line == "+OK" => ErrorKind::Unsupported.into(),
         _ if line == "ERROR" => io::Error::other("it does not know what it was asked for"),
         _ => ErrorKind::InvalidData.into(),
     }
