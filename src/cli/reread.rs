@@ -19,27 +19,29 @@ pub struct ConfigFile {
     flags: Settings,
     /// Both together, as last accepted.
     accepted: Settings,
+    /// The same at the start: what cannot change is still so.
+    started: Settings,
 }
 
 impl ConfigFile {
     /// The file that has given the settings `merged` together with `flags`.
     pub fn new(path: PathBuf, flags: Settings, merged: Settings) -> Self {
-        Self { path, flags, accepted: merged }
+        Self { path, flags, started: merged.clone(), accepted: merged }
     }
+}
 
-    /// The keys whose values differ now. Users and keys are followed by other means, so only their paths count.
-    fn changed_keys(&self, now: &Settings) -> Vec<String> {
-        let users = |it: &Settings| it.auth_file.as_ref().map(|file| file.0.path.clone());
-        let key = |it: &Settings| it.cluster_key_file.as_ref().map(|file| file.path.clone());
-        let mut keys = now.differences(&self.accepted);
-        keys.retain(|name| match name.as_str() {
-            "auth-file" => users(now) != users(&self.accepted),
-            "cluster-key-file" => key(now) != key(&self.accepted),
-            _ => true,
-        });
-        keys.extend((now.verbose != self.accepted.verbose).then(|| "verbose".into()));
-        keys
-    }
+/// The keys whose values differ now. Users and keys are followed by other means, so only their paths count.
+fn changed_keys(before: &Settings, now: &Settings) -> Vec<String> {
+    let users = |it: &Settings| it.auth_file.as_ref().map(|file| file.0.path.clone());
+    let key = |it: &Settings| it.cluster_key_file.as_ref().map(|file| file.path.clone());
+    let mut keys = now.differences(before);
+    keys.retain(|name| match name.as_str() {
+        "auth-file" => users(now) != users(before),
+        "cluster-key-file" => key(now) != key(before),
+        _ => true,
+    });
+    keys.extend((now.verbose != before.verbose).then(|| "verbose".into()));
+    keys
 }
 
 impl SettingsFile for ConfigFile {
@@ -52,7 +54,8 @@ impl SettingsFile for ConfigFile {
         let resolved = resolve::resolve(now.clone(), &HostFacts::gather());
         let config = resolved.map_err(|error| format!("{shown}: {error}"))?.config;
         let mut changes = FileChanges::default();
-        for key in self.changed_keys(&now) {
+        let unlike_start = changed_keys(&self.started, &now);
+        for key in changed_keys(&self.accepted, &now) {
             let name = match key.as_str() {
                 "disable-evictions" => "eviction",
                 "verbose" => "log",
@@ -63,7 +66,8 @@ impl SettingsFile for ConfigFile {
             };
             match LiveSetting::named(name).filter(|_| !is_agreed(name)).and_then(assignment) {
                 Some(assignment) => changes.live.push(assignment),
-                None => changes.fixed.push(key),
+                None if unlike_start.contains(&key) => changes.fixed.push(key),
+                None => {}
             }
         }
         accept(changes).map_err(|why| format!("{shown}: {why}"))?;

@@ -131,9 +131,8 @@ fn describe_tls(tls: &TlsConfig, line: &mut impl FnMut(&str, String)) {
 }
 
 fn describe_notifications(notifications: &Notifications, line: &mut impl FnMut(&str, String)) {
-    if notifications.keyspace_events.are_told() {
-        line("keyspace events", notifications.keyspace_events.to_string());
-    }
+    let events = notifications.keyspace_events;
+    line("keyspace events", if events.are_told() { events.to_string() } else { "none".into() });
     if let Some(channel) = &notifications.change_channel {
         line("changes", format!("published on {channel}"));
     }

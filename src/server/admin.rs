@@ -229,7 +229,7 @@ impl Admin {
             return self.change(request, body, visitor).await.unwrap_or_else(|refusal| refusal);
         }
         let Some(page) = Page::at(request.path()) else {
-            let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /memory, /bigkeys, /rates, /stats or /stats/TOPIC";
+            let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /memory, /bigkeys, /prefixes, /hotkeys, /rates, /config, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
         };
         self.page(page, request, visitor).await.unwrap_or_else(|refusal| refusal)

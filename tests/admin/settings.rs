@@ -59,6 +59,7 @@ fn a_patch_tells_what_has_changed_and_it_holds_at_once() {
     let rows = page["settings"].as_array().expect("a list");
     let row = |name| rows.iter().find(|row| row["name"] == name).expect(name);
     assert_eq!(row("max connections")["live_values"], json!({ "max-connections": "40" }));
+    assert_eq!(row("keyspace events")["live_values"], json!({ "notify-keyspace-events": "" }));
     assert_eq!((&row("memory")["live"], &row("listen")["live"]), (&json!(true), &json!(false)));
 }
 
@@ -145,6 +146,7 @@ fn sighup_applies_what_has_changed_in_the_file() {
     assert_eq!((&*now["default_ttl"], &*now["idle_timeout"]), ("9", "0"));
     assert_eq!(now["busy_poll_us"], "7", "flags win");
     assert_eq!(now["maxbytes"], (32 << 20).to_string(), "the file says nothing new of it");
+    reload("memory = 64\ndefault-ttl = 9\nbacklog = 5", "only a restart applies: backlog\n");
     assert_eq!(redis(&mut server.connect(), "CONFIG SET loglevel warning"), "+OK");
     for line in [
         "cache_memlimit has changed memory from 64MiB to 32MiB",
