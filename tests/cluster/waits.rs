@@ -47,6 +47,8 @@ fn a_replica_that_lacks_the_write_is_not_counted_but_waited_for() {
         let begun = Instant::now();
         assert_eq!(say(&mut client, &["WAIT 2 400"]), [":1"], "{flags:?}");
         assert!(begun.elapsed() >= Duration::from_millis(399));
+        let within = say(&mut client, &["MULTI", "WAIT 2 0", "PING", "EXEC"]);
+        assert_eq!(within, [":1", "+PONG"], "{flags:?}");
 
         client.send(&command(&["WAIT", "2", "0"]));
         let unblock = format!("CLIENT UNBLOCK {} ERROR", &id[1..]);

@@ -9,8 +9,10 @@ use crate::defer::write_answer;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
 use ringlane_functions::COMMON_TOO_LONG;
 use ringlane_protocol::command_stats::Failure;
-use ringlane_protocol::resp::{RespForm, Watched, encode_list_of, encode_no_list, encode_transfer};
-use ringlane_protocol::{Answer, Context, Reply, ReplyForm, Step, encode};
+use ringlane_protocol::resp::{
+    RespForm, RespQuery, Watched, encode_list_of, encode_no_list, encode_transfer,
+};
+use ringlane_protocol::{AdminCommand, Answer, Context, Reply, ReplyForm, Step, encode};
 use ringlane_types::codec;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
@@ -229,6 +231,15 @@ fn for_node<'b>(
     context: &Context<'b>,
 ) -> Stop<'b> {
     match next_step(session, form, context.scratch.alloc_slice_copy(command), context) {
+        // As in Redis, WAIT only counts within a transaction, which is what waiting for none does.
+        Step::Admin {
+            command: AdminCommand::Resp(RespQuery::AwaitReplicas { millis, .. }),
+            reply,
+            ..
+        } => {
+            let query = RespQuery::AwaitReplicas { replicas: 0, millis };
+            Stop::Admin { command: AdminCommand::Resp(query), reply }
+        }
         Step::Admin { command, reply, .. } => Stop::Admin { command, reply },
         step => unreachable!("{step:?} was a command for the node"),
     }

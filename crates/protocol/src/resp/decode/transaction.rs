@@ -62,7 +62,7 @@ impl RespCommand {
     }
 
     /// Whether it may stand between MULTI and EXEC. What changes how later commands are performed or answered may
-    /// not, as they are planned before; nor may what waits, or ends connections.
+    /// not, as they are planned before; nor may what waits for the disk, or ends connections.
     fn is_collectable(self, version3: bool) -> bool {
         use RespCommand::*;
         let spec = &self.spec().command;
@@ -75,6 +75,7 @@ impl RespCommand {
                 true
             }
             ClientGetRedir | ClientTrackingInfo | ClientUnblock | ClientNoEvict => true,
+            Wait | BgSave | LastSave => true,
             AclWhoAmI | AclCat | AclUsers | AclList | AclLog => true,
             // In version 2 a subscriber may not give the commands that follow.
             _ if self.subscribes_to().is_some() => version3,
@@ -191,8 +192,7 @@ impl RespDecoder {
     /// there in its words.
     pub(super) fn refuse_unknown(&mut self, name: &[u8], refusal: Refusal) -> Refusal {
         self.note_refusal();
-        let is_barred =
-            ["SAVE", "SHUTDOWN"].iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+        let is_barred = name.eq_ignore_ascii_case(b"SHUTDOWN");
         if is_barred && self.mode == Mode::Collecting { NOT_WITHIN.into() } else { refusal }
     }
 
