@@ -115,6 +115,17 @@ fn no_password_is_shown() {
 }
 
 #[test]
+fn a_login_by_sasl_is_not_shown_and_ends_nothing() {
+    let Some(scene) = Scene::start(&[]) else { return };
+    let mut monitor = Watcher::redis(&scene, "root", "MONITOR");
+    let header = [0x80, 0x21, 0, 5, 0, 0, 0, 0, 0, 0, 0, 17];
+    let answer = scene.talk(&[&header[..], &[0; 12], b"PLAIN\0root\0secret"].concat());
+    assert!(answer.ends_with(b"Authenticated"), "{answer:?}");
+    scene.text("root", "get end\r\n");
+    assert!(monitor.commands().is_empty());
+}
+
+#[test]
 fn watching_needs_the_right_to_all_that_is_shown() {
     let Some(scene) = Scene::start(&[]) else { return };
     for (user, rules) in [("few", "~own*"), ("first", "~* db=0"), ("deaf", "~*")] {

@@ -400,7 +400,7 @@ impl Engine {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
-                    self.show_step(&session.decoder, &input[at..], &reply.form, b"");
+                    self.show_admin(&session.decoder, &input[at..], &reply.form, &command);
                     at += consumed;
                     self.commands.call(&reply.form);
                     timing::tell_lone_call(Some(&command), &reply, &session.pipeline, outbox);

@@ -8,7 +8,7 @@ use crate::{Asked, Batch, Engine};
 use ringlane_protocol::command_stats::{CommandId, is_call};
 use ringlane_protocol::resp::{RespCommand, Spoken, SpokenWord};
 use ringlane_protocol::watch::{Stream, WatchFilter};
-use ringlane_protocol::{Answer, Decoder, ReplyForm};
+use ringlane_protocol::{AdminCommand, Answer, Decoder, ReplyForm};
 use ringlane_types::command::Categories;
 use ringlane_types::key::{Database, Key};
 
@@ -26,6 +26,21 @@ impl Engine {
     pub(crate) fn show_step(&mut self, from: &Decoder, input: &[u8], form: &ReplyForm, key: &[u8]) {
         if let Some(monitor) = self.monitor() {
             monitor.show_step(from.database(), input, form, key);
+        }
+    }
+
+    /// The same for a command to the node. A login is a command in Redis' protocol only: SASL's has no row in any
+    /// table, and others borrow the form of a request.
+    #[inline]
+    pub(crate) fn show_admin(
+        &mut self,
+        from: &Decoder,
+        input: &[u8],
+        form: &ReplyForm,
+        command: &AdminCommand<'_>,
+    ) {
+        if matches!(form, ReplyForm::Resp(_)) || !matches!(command, AdminCommand::LogIn { .. }) {
+            self.show_step(from, input, form, b"");
         }
     }
 
