@@ -9,6 +9,7 @@ fn big_keys_and_prefixes_are_for_who_may_read_all_keys() {
     for (rules, may) in [("~own*", false), ("%R~* db=0", false), ("%R~*", true)] {
         let rules = format!("ACL SETUSER watcher reset on >secret +stats {rules}");
         assert_eq!(scene.redis("root", &rules), "+OK");
+        assert_eq!(scene.text("watcher", "stats detail  dump\r\n") != DENIED, may, "{rules}");
         for topic in ["bigkeys", "prefixes"] {
             let lines = scene.text("watcher", &format!("stats  {topic} x\r\n"));
             assert_eq!(lines.starts_with("STAT"), may, "{rules}: {lines}");

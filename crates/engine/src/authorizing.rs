@@ -182,10 +182,14 @@ impl Engine {
     }
 }
 
-/// Whether `stats` with this argument shows what a walk over the keys has found.
+/// Whether `stats` with this argument shows keys or their prefixes, whoever may read them.
 fn names_keys(argument: &[u8]) -> bool {
-    let topic = argument.split(|&byte| byte == b' ').find(|word| !word.is_empty());
-    matches!(topic, Some(b"bigkeys" | b"prefixes"))
+    let mut words = argument.split(|&byte| byte == b' ').filter(|word| !word.is_empty());
+    match words.next() {
+        Some(b"bigkeys" | b"prefixes") => true,
+        Some(b"detail") => matches!(words.next(), Some(b"dump")),
+        _ => false,
+    }
 }
 
 fn check_admin(
