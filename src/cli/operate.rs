@@ -95,8 +95,8 @@ impl NodeArguments {
 
     /// Prints one line: the one of the two that is wanted.
     fn print(&self, json: &Value, text: &str) -> Outcome {
-        let line = if self.json { format!("{json}\n") } else { format!("{text}\n") };
-        print(line.as_bytes())
+        let line = if self.json { harmless(json) } else { text.into() };
+        print((line + "\n").as_bytes())
     }
 
     fn print_table(&self, table: Table) -> Outcome {
@@ -154,6 +154,18 @@ impl NodeOperation {
 /// Reads the value of `--count`.
 fn count(text: &str) -> Result<usize, &'static str> {
     text.parse().ok().filter(|count| *count > 0).ok_or("is not a count: use a number from 1")
+}
+
+/// JSON with escapes also for the control characters that it may have raw: U+009B begins a command to a terminal.
+fn harmless(json: &Value) -> String {
+    let mut text = String::new();
+    for character in json.to_string().chars() {
+        match character.is_control() {
+            true => text += &format!("\\u{:04x}", u32::from(character)),
+            false => text.push(character),
+        }
+    }
+    text
 }
 
 /// Writes to standard output at once.

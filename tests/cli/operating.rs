@@ -110,6 +110,8 @@ fn items_are_the_same_through_both_ports() {
         assert_eq!(way.json("keys l*"), json!({ "key": "long" }));
     }
     assert_eq!(client.text("get long").len(), 100_000);
+    assert!(client.run("set steering", "\u{9b}2J".as_bytes()).status.success());
+    assert!(client.text("get steering --json").contains(r#""\u009b2J""#));
     assert!(admin.refused("get long").contains("16384 of the value's 100000 bytes"));
     assert!(admin.refused("set a b").contains("--address"));
     let too_long = client.run("set long", &vec![b'x'; 8 << 20]);
