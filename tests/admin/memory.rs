@@ -169,6 +169,17 @@ fn a_read_of_another_type_is_an_error_whichever_core_has_the_key() {
 }
 
 #[test]
+fn errors_of_commands_on_several_keys_and_on_the_node_are_counted_once() {
+    let node = Node::start();
+    let mut client = node.server.connect();
+    for failing in ["RENAME no b", "CONFIG SET x y", "SELECT 99"] {
+        client.send(&crate::live::resp::command(&failing.split(' ').collect::<Vec<_>>()));
+        assert!(client.line().starts_with("-ERR"));
+    }
+    assert_eq!(json(&node, "/rates")["total"]["codes"]["ERR"]["count"], 3);
+}
+
+#[test]
 fn the_frequency_of_a_key_rises_with_its_reads_and_not_by_asking_for_it() {
     for (policy, range) in [("lfu", 8..=24), ("s3fifo", 3..=3)] {
         let node = Node::start_with(&["--eviction", policy]);

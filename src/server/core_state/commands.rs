@@ -20,7 +20,7 @@ use crate::stats::{CoreStats, Snapshot, Topic};
 use listings::{CONNECTIONS_AT_ONCE, Listed, Listing};
 use ringlane_engine::{PrefixCounters, Survey, Transaction};
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand};
-use ringlane_protocol::command_stats::CommandStats;
+use ringlane_protocol::command_stats::{CommandStats, Failure};
 use ringlane_protocol::compact::encode_topology;
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::encode_data;
@@ -31,7 +31,7 @@ use ringlane_shard::ReassignOutcome;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::{Data, DataWriter};
 use ringlane_types::key::Database;
-use ringlane_types::request::Hit;
+use ringlane_types::request::{Hit, Response};
 use ringlane_types::time::Instant;
 
 mod channel_queries;
@@ -498,11 +498,14 @@ impl CoreState {
     }
 
     pub(super) fn answer_data(&mut self, token: Token, sequence: u32, data: &[u8]) {
+        let failure = std::cell::Cell::new(Failure::default());
         self.finish(token, sequence, &|reply, mut out| {
             if let ReplyForm::Resp(form) = reply.form {
+                failure.set(Failure::of(&reply.form, &Response::Data(Data(data))));
                 encode_data(form, &Data(data), &mut out);
             }
         });
+        self.engine.commands.end(failure.get());
     }
 
     fn answer_topology(&mut self, token: Token, sequence: u32) {

@@ -1,11 +1,13 @@
 //! Commands that do something with whole values of several keys. Most store what comes of them under another
 //! one: RENAME, COPY, MOVE, BITOP. LCS returns it.
 
-use super::encode::{error, number};
+use super::encode::number;
 use super::{RespCommand, RespForm};
 use crate::Output;
 use ringlane_types::call::{Arguments, BitOperation, CommonForm};
+use ringlane_types::data::Data;
 use ringlane_types::key::Key;
+use ringlane_types::request::Response;
 
 /// What such a command asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +47,19 @@ pub enum TransferOutcome {
     Stored(usize),
 }
 
-/// Writes the answer to such a command.
+impl TransferOutcome {
+    /// The error that it is to the command of this form, if it is one.
+    pub fn failure(self, form: RespForm) -> Option<Response<'static>> {
+        let is_rename = matches!(form.command, RespCommand::Rename | RespCommand::RenameNx);
+        (is_rename && self == Self::NoSource)
+            .then_some(Response::Data(Data(b"-ERR no such key\r\n")))
+    }
+}
+
+/// Writes the answer to such a command that has not [failed](TransferOutcome::failure).
 pub fn encode_transfer(form: RespForm, outcome: TransferOutcome, out: &mut impl Output) {
     use RespCommand::*;
     match (form.command, outcome) {
-        (Rename | RenameNx, TransferOutcome::NoSource) => error("ERR no such key", out),
         (Rename, _) => out.bytes(b"+OK\r\n"),
         (BitOp, TransferOutcome::Stored(length)) => number(b":", length as i64, out),
         (_, TransferOutcome::Stored(_)) => number(b":", 1, out),

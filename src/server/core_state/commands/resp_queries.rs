@@ -93,6 +93,9 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let every = config.snapshots.as_ref().and_then(|snapshots| snapshots.every);
     let mut settings = vec![
         ("appendonly", "no".to_owned()),
+        // Every node takes writes.
+        ("replica-read-only", "no".to_owned()),
+        ("slave-read-only", "no".to_owned()),
         (
             "client-output-buffer-limit",
             format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", config.queues.subscriber_bytes_max),

@@ -58,7 +58,7 @@ impl Engine {
             }
             Purpose::Transfer => {
                 let transfer = transaction.transfer.as_ref().expect("it is one");
-                match transfer.outcome() {
+                match transfer.outcome().and_then(|it| it.failure(*form).map_or(Ok(it), Err)) {
                     Ok(outcome) => encode_transfer(*form, outcome, out),
                     Err(failure) => self.answer_failure(*form, &failure, now, out),
                 }
@@ -183,7 +183,7 @@ impl Engine {
 
     /// Answers MSETNX.
     fn answer_store(
-        &self,
+        &mut self,
         form: RespForm,
         is_changed: bool,
         transaction: &mut Transaction,
@@ -200,13 +200,14 @@ impl Engine {
     }
 
     fn answer_failure(
-        &self,
+        &mut self,
         form: RespForm,
         failure: &Response<'_>,
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
         let reply = Reply { form: ReplyForm::Resp(form), key: &[], tail: &[] };
+        self.commands.end(Failure::of(&reply.form, failure));
         encode(&reply, failure, now, out);
     }
 }

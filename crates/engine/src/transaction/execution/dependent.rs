@@ -326,6 +326,9 @@ fn answer_chain(
         (_, Response::NotStored) => TransferOutcome::Taken,
         _ => return Some(response),
     };
+    if let Some(failure) = outcome.failure(form) {
+        return Some(encoded(&failure));
+    }
     encode_transfer(form, outcome, bytes);
     None
 }
