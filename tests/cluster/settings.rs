@@ -29,6 +29,8 @@ fn the_members_agree_on_higher_quorums_and_take_them_back() {
     wait_for("an agreement", || patch(&cluster.nodes[0], r#"{"write-quorum": 3}"#).0 == 200);
     agreed(&cluster, 3);
     cluster.nodes[2].kill();
+    // The kernel closes the listeners of a ring some time after its process has ended.
+    wait_for("its port to close", || TcpStream::connect(cluster.nodes[2].address()).is_err());
     assert!(cluster.nodes[2].start(), "it starts with the flags that it had");
     cluster.wait_ready();
     agreed(&cluster, 3);
