@@ -239,7 +239,7 @@ fn nobody_waits_while_many_users_are_read_again() {
 }
 
 #[test]
-fn who_asks_for_the_cluster_without_a_login_is_told_of_the_admin_port() {
+fn who_asks_for_the_cluster_without_a_login_is_told_how_to_give_one() {
     let Some(server) = start(&["--auth-file", USERS]) else { return };
     let address = server.address.to_string();
     let output = Command::new(env!("CARGO_BIN_EXE_ringlane"))
@@ -247,5 +247,5 @@ fn who_asks_for_the_cluster_without_a_login_is_told_of_the_admin_port() {
         .output()
         .expect("the binary is built by cargo");
     let line = String::from_utf8(output.stderr).expect("UTF-8");
-    assert!(!output.status.success() && line.contains("with --admin"), "{line}");
+    assert!(!output.status.success() && line.contains("--login-file"), "{line}");
 }

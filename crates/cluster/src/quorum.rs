@@ -91,11 +91,13 @@ impl Replication {
     }
 
     /// Replicas that must acknowledge a write.
+    #[expect(clippy::misnamed_getters, reason = "what is in effect, not what the flags said")]
     pub const fn write_quorum(self) -> u8 {
         self.writes
     }
 
     /// Replicas that must answer a read.
+    #[expect(clippy::misnamed_getters, reason = "what is in effect, not what the flags said")]
     pub const fn read_quorum(self) -> u8 {
         self.reads
     }

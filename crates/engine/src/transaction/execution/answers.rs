@@ -24,7 +24,7 @@ const NEVER_SEEN: Seen = Some((0, Deadline::from_millis(1)));
 impl Engine {
     /// Writes the only answer of a transaction, or begins the list of its answers. True if that was all.
     fn answer_at_once(
-        &self,
+        &mut self,
         execution: &mut Execution,
         now: Instant,
         out: &mut impl BoundedOutput,
