@@ -16,6 +16,16 @@ use crate::agenda::Happening;
 use crate::node::Node;
 
 impl World {
+    /// Has a node ask for any quorums, possible or not.
+    fn ask_for_quorums(&mut self, at: usize) {
+        let known = self.nodes[at].governor.roster().map_or(0, |roster| roster.quorums.number);
+        self.figures.quorum_changes = self.figures.quorum_changes.max(known);
+        let replicas = self.options.replication.replicas();
+        let [write, read] = [(); 2].map(|()| self.random.random_range(0..=replicas));
+        self.trace(|| format!("n{at} asks for quorums of {write} and {read}"));
+        self.tell(at, GovernorEvent::SetQuorums(write, read));
+    }
+
     /// One fault, and when the next one is due.
     pub(super) fn fault(&mut self) {
         let pause = self.random.random_range(500..5000);
@@ -23,18 +33,11 @@ impl World {
         if !self.options.faults {
             return;
         }
-        let replication = self.options.replication;
         // An acknowledged write is on a write quorum; all but one of those nodes may be lost.
-        let spare = replication.write_quorum() - 1;
-        let count = self.nodes.len();
-        let at = self.random.random_range(0..count);
+        let spare = self.options.replication.write_quorum() - 1;
+        let (count, at) = (self.nodes.len(), self.random.random_range(0..self.nodes.len()));
         if self.options.changes_quorums {
-            let known = self.nodes[at].governor.roster().map_or(0, |roster| roster.quorums.number);
-            self.figures.quorum_changes = self.figures.quorum_changes.max(known);
-            let [write, read] =
-                [(); 2].map(|()| self.random.random_range(0..=replication.replicas()));
-            self.trace(|| format!("n{at} asks for quorums of {write} and {read}"));
-            self.tell(at, GovernorEvent::SetQuorums(write, read));
+            self.ask_for_quorums(at);
         }
         match self.random.random_range(0..13) {
             0..3 => {
@@ -68,7 +71,7 @@ impl World {
                 // At least as many nodes as there are copies stay.
                 let stays = |node: &Node| node.running && !node.told_to_leave;
                 let staying = self.nodes.iter().filter(|node| stays(node)).count();
-                if staying > replication.replicas() as usize && stays(&self.nodes[at]) {
+                if staying > self.options.replication.replicas().into() && stays(&self.nodes[at]) {
                     self.trace(|| format!("n{at} leaves"));
                     self.nodes[at].told_to_leave = true;
                     self.tell(at, GovernorEvent::Leave);
