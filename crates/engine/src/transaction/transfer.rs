@@ -165,9 +165,10 @@ impl Transaction {
         let TransferKind::Value { moves, replaces } = transfer.kind else { return None };
         let source = codec::decode_request(self.parts[0].requests.at(0)?.0).expect(OWN);
         let target = transfer.target.as_ref().expect(TARGET);
-        let mode = if replaces { StoreMode::Set } else { StoreMode::Add };
-        let store = Store { mode, refusal_removes: false, ..Store::set(&[]) };
         let is_itself = source.hash == target.hash && *source.key == *target.key;
+        // A key that is given its own name does not change: it may be watched.
+        let mode = if replaces && !is_itself { StoreMode::Set } else { StoreMode::Add };
+        let store = Store { mode, refusal_removes: false, ..Store::set(&[]) };
         let steps = [
             (Role::Command, Request { operation: Operation::Get(Get::INSPECT), ..source }),
             (Role::Copy, target.request(Operation::Store(store))),

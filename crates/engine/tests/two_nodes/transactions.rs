@@ -115,6 +115,13 @@ proptest! {
 }
 
 #[test]
+fn a_key_that_is_renamed_to_itself_spoils_no_watch() {
+    let commands = "SET a 1; WATCH a; RENAME a a; RENAMENX a a; MULTI; GET a; EXEC";
+    let commands: Vec<_> = commands.split("; ").map(String::from).collect();
+    REPLICATIONS.into_iter().for_each(|copies| assert_as_alone(&mut pair(copies), &commands));
+}
+
+#[test]
 fn keys_of_several_tags_are_refused_where_they_would_have_to_change_as_one() {
     for splits in [false, true] {
         let mut pair = pair((2, 2, 1));
