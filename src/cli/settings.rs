@@ -270,10 +270,10 @@ pub struct Settings {
     /// Save the items there at shutdown and by command, and load them at the start [default: none]
     #[arg(long, value_name = "DIR", help_heading = SNAPSHOTS)]
     pub snapshot_dir: Option<PathBuf>,
-    /// Also take a snapshot this long after the last one [default: never]
-    #[arg(long, value_name = "DURATION", help_heading = SNAPSHOTS)]
+    /// Also take a snapshot this long after the last one, or as Redis' `save`: "900 1 300 100" [default: never]
+    #[arg(long, alias = "save", value_name = "DURATION", help_heading = SNAPSHOTS)]
     #[serde(deserialize_with = "text")]
-    pub snapshot_every: Option<UnitDuration>,
+    pub snapshot_every: Option<ringlane::config::SnapshotSchedule>,
     /// Snapshots that are kept [default: 2]
     #[arg(long, value_name = "COUNT", help_heading = SNAPSHOTS)]
     #[serde(deserialize_with = "text")]

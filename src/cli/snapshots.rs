@@ -33,7 +33,7 @@ pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, Cli
         };
     };
     let mut config = SnapshotConfig {
-        every: settings.snapshot_every.map(|every| every.0),
+        schedule: settings.snapshot_every.clone().unwrap_or_default(),
         age_max: settings.snapshot_max_age.map(|age| age.0),
         is_strict: settings.snapshot_strict.unwrap_or(false),
         ..SnapshotConfig::new(directory.clone())

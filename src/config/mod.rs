@@ -36,7 +36,7 @@ use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
 use size::Size;
 pub use slow_log::SlowLogConfig;
-pub use snapshots::SnapshotConfig;
+pub use snapshots::{SnapshotConfig, SnapshotSchedule};
 use tls::TlsConfig;
 
 const KIB: u64 = 1 << 10;

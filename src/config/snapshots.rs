@@ -1,9 +1,12 @@
 //! Where snapshots are kept, when they are taken, and what a start demands of them.
 
+use std::fmt;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use super::size::Size;
+use super::values::UnitDuration;
 use super::{ConfigError, require};
 use ringlane_snapshot::SnapshotCompression;
 
@@ -15,8 +18,8 @@ const RATE_MIN: u64 = 1 << 20;
 pub struct SnapshotConfig {
     /// Holds a directory for each snapshot.
     pub directory: PathBuf,
-    /// From the end of one to the beginning of the next; `None` for none but by command and at shutdown.
-    pub every: Option<Duration>,
+    /// When they are taken, besides by command and at shutdown.
+    pub schedule: SnapshotSchedule,
     /// How many are kept.
     pub keep: u32,
     /// Bytes that are written in a second while the node serves.
@@ -29,12 +32,50 @@ pub struct SnapshotConfig {
     pub is_strict: bool,
 }
 
+/// Pairs of a time and a number of changes. A snapshot is due when both of any pair have gone by since the last one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotSchedule(Vec<(Duration, u64)>);
+
+impl SnapshotSchedule {
+    /// Whether one is due, so long after the last attempt and with so many changes that are in none.
+    pub fn is_due(&self, elapsed: Duration, unsaved: u64) -> bool {
+        self.0.iter().any(|&(time, changes)| elapsed >= time && unsaved >= changes)
+    }
+}
+
+impl FromStr for SnapshotSchedule {
+    type Err = String;
+
+    /// `15m`, or as Redis' `save`: `900 1 300 100`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let words: Vec<_> = text.split_whitespace().collect();
+        let pair = |pair: &[&str]| match pair {
+            [time] if words.len() == 1 => Some((time.parse::<UnitDuration>().ok()?.0, 0)),
+            [time, changes] => Some((time.parse::<UnitDuration>().ok()?.0, changes.parse().ok()?)),
+            _ => None,
+        };
+        words.chunks(2).map(pair).collect::<Option<_>>().map(Self).ok_or_else(|| {
+            "is not a duration: use one such as 15m, or pairs of a duration and a number of changes such as \
+             \"900 1 300 100\""
+                .into()
+        })
+    }
+}
+
+impl fmt::Display for SnapshotSchedule {
+    /// As Redis' `save`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pairs = self.0.iter().map(|(time, changes)| format!("{} {changes}", time.as_secs()));
+        f.write_str(&pairs.collect::<Vec<_>>().join(" "))
+    }
+}
+
 impl SnapshotConfig {
     /// The defaults, in this directory.
     pub fn new(directory: PathBuf) -> Self {
         Self {
             directory,
-            every: None,
+            schedule: SnapshotSchedule::default(),
             keep: 2,
             bytes_per_second: 512 << 20,
             compression: SnapshotCompression::None,
@@ -49,7 +90,7 @@ impl SnapshotConfig {
              changed or deleted meanwhile: leave it out, and the node copies its items from them"
                 .into()
         })?;
-        require(self.every.is_none_or(|every| every >= Duration::from_secs(1)), || {
+        require(self.schedule.0.iter().all(|(time, _)| time.as_secs() >= 1), || {
             "--snapshot-every is too short: use at least 1s".into()
         })?;
         require(self.bytes_per_second >= RATE_MIN, || {
@@ -59,13 +100,16 @@ impl SnapshotConfig {
 
     /// In words.
     pub(super) fn describe(&self) -> String {
-        let every = self.every.map(|every| format!(" and every {} s", every.as_secs()));
+        let every = self.schedule.0.iter().map(|(time, changes)| match changes {
+            0 => format!(" and every {} s", time.as_secs()),
+            _ => format!(" and after {} s with {changes} changes", time.as_secs()),
+        });
         let age = self.age_max.map(|age| format!(", none older than {} s loaded", age.as_secs()));
         format!(
             "{} in {}, at shutdown{}, {} a second, compression {}{}{}",
             self.keep,
             self.directory.display(),
-            every.unwrap_or_default(),
+            every.collect::<String>(),
             Size(self.bytes_per_second),
             self.compression.name(),
             age.unwrap_or_default(),

@@ -103,6 +103,8 @@ pub struct Node {
 pub struct CoreLoad {
     /// Open connections, including those being handed to this core.
     pub connections: AtomicU32,
+    /// Changes of its items, as of its last heartbeat.
+    pub changes: AtomicU64,
 }
 
 impl Node {

@@ -8,6 +8,7 @@
 //! writes through each core's own ring, which would put checksums and compression into its turns.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -95,7 +96,9 @@ impl Keeper {
         let (since, shared) = (Instant::now(), shared(node));
         let mut state = shared.state();
         while !node.is_stopping() {
-            if state.is_wanted || self.config.every.is_some_and(|every| since.elapsed() >= every) {
+            let changes: u64 = node.cores.iter().map(|core| core.changes.load(Relaxed)).sum();
+            let unsaved = changes.saturating_sub(state.status.changes_saved);
+            if state.is_wanted || self.config.schedule.is_due(since.elapsed(), unsaved) {
                 return true;
             }
             state =

@@ -356,6 +356,7 @@ impl Worker {
         self.core.note_outcomes();
         self.core.answer_reloads();
         self.core.answer_saves();
+        self.publish_changes();
         self.core.close_stalled();
         let core = &mut self.core;
         let missed = core.unchecked.missed_ends(&mut core.connections, core.now);

@@ -151,7 +151,12 @@ impl std::fmt::Display for Human {
 }
 
 fn persistence(snapshot: &Snapshot<'_>, text: &mut String) {
-    lines! { text: loading = 0, async_loading = 0, }
+    let saved = snapshot.persistence.map_or(0, |status| status.changes_saved);
+    lines! { text:
+        loading = 0,
+        async_loading = 0,
+        rdb_changes_since_last_save = snapshot.sum(|core| core.changes).saturating_sub(saved),
+    }
     let Some(status) = snapshot.persistence else { return };
     let started = snapshot.now.before(snapshot.process.uptime);
     let seconds = |time: Option<Duration>| time.map_or(-1, |time| time.as_secs() as i64);

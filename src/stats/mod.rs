@@ -111,6 +111,8 @@ counters! {
 pub struct CoreStats {
     /// Counters of its shard.
     pub counters: Counters,
+    /// Changes that clients have made to its items since the start; wraps.
+    pub changes: u64,
     /// Counters of its connections.
     pub connections: ConnectionCounters,
     /// Counts of commands.

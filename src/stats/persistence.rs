@@ -15,6 +15,8 @@ pub struct SnapshotStatus {
     pub saving_since: Option<Instant>,
     /// When the newest one that this process has written or loaded was complete.
     pub saved_at: Option<Instant>,
+    /// The changes that the cores had counted when the last one was begun that this process has written.
+    pub changes_saved: u64,
     /// How many this process has written.
     pub saves: u64,
     /// How long the last of them took.

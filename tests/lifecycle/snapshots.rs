@@ -290,6 +290,56 @@ fn a_delayed_flush_takes_place_although_the_node_restarts() {
     }
 }
 
+/// A field of `INFO persistence`.
+fn persistence(server: &Server, name: &str) -> u64 {
+    let info = redis(&mut server.connect(), "INFO persistence");
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in {info}"))
+}
+
+#[test]
+fn changes_are_counted_and_enough_of_them_make_a_snapshot_due() {
+    let directory = scratch("changes");
+    let server = start(&directory, &["-t", several_cores(), "--snapshot-every", "1 100 3600 1"]);
+    let (mut client, mut all) = (server.connect(), 0);
+    for (command, changes) in [
+        ("SET a 1", 1),
+        ("SET a 2 NX", 0),
+        ("INCR a", 1),
+        ("APPEND a 1", 1),
+        ("GET a", 0),
+        ("PERSIST a", 0),
+        ("EXPIRE a 1000", 1),
+        ("GETEX a PERSIST", 1),
+        ("GETEX a PERSIST", 0),
+        ("EXPIRE a -1", 1),
+        ("DEL a", 0),
+        ("SETBIT b 0 0", 1),
+        ("SETBIT b 0 0", 0),
+        ("SETBIT b 0 1", 1),
+        ("SETBIT b 90 0", 1),
+        ("CONFIG RESETSTAT", 0),
+        ("DEL b", 1),
+        ("SADD s x", 1),
+        ("SADD s x", 0),
+        ("SREM s y", 0),
+        ("SREM s x", 1),
+        ("MSET c 1 d 1", 2),
+        ("FLUSHALL", 2),
+    ] {
+        assert!(!redis(&mut client, command).starts_with('-'), "{command}");
+        all += changes;
+        assert_eq!(persistence(&server, "rdb_changes_since_last_save"), all, "{command}");
+    }
+    std::thread::sleep(Duration::from_millis(1400));
+    assert_eq!(persistence(&server, "rdb_saves"), 0);
+    fill(&server, 0..100 - all as usize, 1);
+    server.wait_for("a snapshot", |server| persistence(server, "rdb_saves") == 1);
+    assert_eq!(persistence(&server, "rdb_changes_since_last_save"), 0);
+    stop(server);
+    assert_eq!(persistence(&start(&directory, &[]), "rdb_changes_since_last_save"), 0);
+}
+
 #[test]
 fn snapshots_are_taken_by_time_and_over_http_and_failures_are_told() {
     let directory = scratch("occasions");

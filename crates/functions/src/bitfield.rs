@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::strings::overwritten;
+use super::bits::overwritten_if_other;
 use super::{
     CallContext, Change, Item, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX, TOO_LONG, bits, integer,
     slice,
@@ -226,7 +226,7 @@ pub(super) fn bit_field(
     }
     Ok(match context {
         Some(context) if !part.is_empty() => {
-            overwritten(item, context, (changing.start, &part), new)
+            overwritten_if_other(item, context, (changing.start, &part), new)
         }
         _ => Change::Nothing,
     })

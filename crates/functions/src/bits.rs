@@ -58,7 +58,24 @@ pub(super) fn set_bit(
     let old = byte(item, at);
     answer.integer((old & mask != 0).into());
     let byte = if on { old | mask } else { old & !mask };
-    Ok(overwritten(item, context, (at, &[byte]), new))
+    Ok(overwritten_if_other(item, context, (at, &[byte]), new))
+}
+
+/// Like [`overwritten`], but bits that are as they should be are no change: nobody is told, and nothing counts.
+pub(super) fn overwritten_if_other(
+    item: Option<&Item<'_>>,
+    context: &CallContext,
+    (at, bytes): (usize, &[u8]),
+    new: &mut Vec<u8>,
+) -> Change {
+    let end = at + bytes.len();
+    let is_same = |item: &Item<'_>| {
+        end <= item.value.len() && slice(&item.value, at, end).flatten().eq(bytes)
+    };
+    if item.is_some_and(is_same) {
+        return Change::Nothing;
+    }
+    overwritten(item, context, (at, bytes), new)
 }
 
 /// Combines the bits of a value with those that others have left in `combined`, or begins with it. What is

@@ -368,6 +368,7 @@ impl Shard {
         {
             self.collections.filled.push(request.full_key().into());
         }
+        self.count_changes((has_changed && collection.count() == 0).into());
         let head = found.map(|(_, head)| head);
         let chain = head.and_then(|head| head.chain(self.slab.memory()));
         if let Some(chain) = chain {

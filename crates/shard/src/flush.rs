@@ -169,6 +169,7 @@ impl Shard {
     /// Makes everything that is stored in `databases` a miss.
     pub fn flush(&mut self, databases: Databases) {
         self.run_deferred_free();
+        self.count_changes(self.flush.live(databases));
         self.note_flush(databases, None);
         self.start_flush(databases, true);
     }

@@ -123,7 +123,10 @@ impl Shard {
     ) -> bool {
         match (change, found) {
             (Change::Nothing, _) | (Change::Remove | Change::Expire(_), None) => {}
-            (Change::Remove, found) => self.remove_or_bury(request, found, now),
+            (Change::Remove, found) => {
+                self.count_changes(1);
+                self.remove_or_bury(request, found, now);
+            }
             (Change::Expire(deadline), Some((_, head))) => {
                 let version = self.take_cas();
                 let deadline = self.rounded_deadline(deadline, version);
@@ -156,6 +159,7 @@ impl Shard {
             }
             (Change::Replace { deadline, .. }, found) if deadline.is_past(now) => {
                 // Stored and expired at once.
+                self.count_changes(found.is_some().into());
                 self.remove_or_bury(request, found, now);
             }
             (Change::Replace { flags, deadline }, found) => {

@@ -163,6 +163,7 @@ impl Shard {
                 at = self.set_deadline(request.hash, head, touch, now);
                 deadline = self.deadline_of(&at);
             }
+            self.count_changes((deadline != deadline_before).into());
         }
         let win_sent = head.has(WON);
         let judged = if get.refresh_first { deadline_before } else { deadline };

@@ -17,6 +17,7 @@ pub mod counters;
 mod adaptation;
 mod allocate;
 mod arithmetic;
+mod change_count;
 mod changes;
 mod classes;
 mod clear;
@@ -151,6 +152,8 @@ pub struct Shard {
     hash_secret: Rc<HashSecret>,
     next_cas: u64,
     cas_step: u64,
+    /// The part of [`Shard::change_count`] that follows from nothing else.
+    other_changes: u64,
     item_bytes_max: u32,
     policy: Policy,
     /// The policy's bits of an item's access time.
@@ -229,6 +232,7 @@ impl Shard {
             collection_usage: UsageByType::default(),
             next_cas: core as u64 + 1,
             cas_step: core_count as u64,
+            other_changes: 0,
             item_bytes_max: (config.item_bytes_max as u64).min(memory_bytes / 2) as u32,
             frequency_mask: policy.frequency_mask(),
             reads_until_learned: policy.reads_until_learned(),
@@ -258,6 +262,7 @@ impl Shard {
             slab,
         };
         shard.size_reserve();
+        shard.set_change_count(0);
         shard
     }
 
@@ -313,7 +318,9 @@ impl Shard {
 
     /// Sets all counters to zero. Gauges stay.
     pub fn reset_counters(&mut self) {
+        let changes = self.change_count();
         self.counters = Counters::default();
+        self.set_change_count(changes);
         self.class_counters.iter_mut().for_each(ClassCounters::reset);
     }
 
@@ -447,7 +454,10 @@ impl Shard {
     /// replicas.
     fn cas_or_next(&mut self, asked: Option<u64>) -> u64 {
         match asked {
-            Some(cas) if cas != 0 && !self.has_tombstones() => cas,
+            Some(cas) if cas != 0 && !self.has_tombstones() => {
+                self.count_changes(1);
+                cas
+            }
             _ => self.take_cas(),
         }
     }

@@ -59,6 +59,7 @@ impl Shard {
         self.run_deferred_free();
         self.clear();
         self.reset_counters();
+        self.set_change_count(0);
     }
 
     /// Ends the loading of a snapshot whose CAS tokens are below `next_version`. Returns how many items were evicted
@@ -70,6 +71,7 @@ impl Shard {
         self.next_cas += least.saturating_sub(self.next_cas).next_multiple_of(self.cas_step);
         let evicted = self.counters.evictions;
         self.reset_counters();
+        self.set_change_count(0);
         evicted
     }
 

@@ -26,6 +26,7 @@ impl CoreState {
             u64::from(queues.receive_buffers) * u64::from(queues.receive_buffer_bytes);
         CoreStats {
             counters: shard.counters().clone(),
+            changes: shard.change_count(),
             connections: self.counters.clone(),
             commands: self.engine.commands.clone(),
             latency: self.stopwatch.report(self.now),

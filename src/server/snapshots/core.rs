@@ -48,6 +48,8 @@ pub(super) struct LoadTerms {
 
 /// What a core hands the keeper during a snapshot.
 pub(super) enum Handover {
+    /// It has begun, when it had counted this many changes. Later ones may be missing.
+    Begun(u64),
     /// Records of this core.
     Batch(usize, Vec<u8>),
     /// It has passed all keys. Only deletions follow.
@@ -134,6 +136,7 @@ impl CoreSnapshots {
         match order {
             Order::Save(keeper) => {
                 engine.shard.begin_save();
+                let _ = keeper.send(Handover::Begun(engine.shard.change_count()));
                 let (batch, spare) = (Vec::new(), vec![Vec::new(); BATCHES_AWAY]);
                 self.save =
                     Some(Save { keeper, batch, deletion_bytes: 0, spare, is_walked: false });

@@ -13,7 +13,7 @@ use rustix::fs::{Advice, fadvise};
 
 use super::core::{Handover, Order, emptied};
 use super::directory::{self, MANIFEST};
-use super::{Keeper, LOOK_EVERY};
+use super::{Keeper, LOOK_EVERY, shared};
 use crate::config::size::Size;
 use crate::server::node::Node;
 use crate::server::random_seed;
@@ -43,11 +43,15 @@ impl From<io::Error> for Unsaved {
 impl Keeper {
     /// Takes a snapshot, and removes those that are no longer kept. A failure leaves everything as it was.
     pub(super) fn save(&self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
-        let saved = self.write(node, is_final).and_then(|it| Ok((it, self.directory.commit()?)));
+        let mut changes = 0;
+        let saved = self
+            .write(node, is_final, &mut changes)
+            .and_then(|it| Ok((it, self.directory.commit()?)));
         let (manifest, path) = saved.inspect_err(|_| {
             self.order_all(node, || Order::Abandon);
             let _ = self.directory.discard();
         })?;
+        shared(node).state().status.changes_saved = changes;
         log::info!(kind = "snapshot";
             "saved {} items ({:.1} MiB) in {:.2} s to {}",
             manifest.total(|file| file.summary.items),
@@ -64,14 +68,19 @@ impl Keeper {
         Ok(manifest)
     }
 
-    fn write(&self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
+    fn write(
+        &self,
+        node: &Node,
+        is_final: bool,
+        changes: &mut u64,
+    ) -> Result<SnapshotManifest, Unsaved> {
         let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
         let open = |core: usize| {
             let file = directory::create(&path.join(directory::core_file(core)))?;
             BatchWriter::new(file, id, core as u32, self.config.compression)
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
-        let files = self.collect(node, &mut writers, is_final)?;
+        let files = self.collect(node, &mut writers, is_final, changes)?;
         let manifest = SnapshotManifest {
             id,
             release: env!("CARGO_PKG_VERSION").into(),
@@ -89,12 +98,13 @@ impl Keeper {
         Ok(manifest)
     }
 
-    /// Writes the records of all cores, and their end markers.
+    /// Writes the records of all cores, and their end markers. Adds up the `changes` that they had counted before.
     fn collect(
         &self,
         node: &Node,
         writers: &mut [BatchWriter<File>],
         is_final: bool,
+        changes: &mut u64,
     ) -> Result<Vec<CoreFile>, Unsaved> {
         let (sender, handovers) = mpsc::channel();
         self.order_all(node, || Order::Save(sender.clone()));
@@ -120,6 +130,7 @@ impl Keeper {
                         cached = 0;
                     }
                 }
+                Ok(Handover::Begun(count)) => *changes += count,
                 Ok(Handover::Walked) => {
                     walking -= 1;
                     if walking == 0 {

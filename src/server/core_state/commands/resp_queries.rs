@@ -90,7 +90,7 @@ pub(super) fn answer_slow_log(node: &Node, query: SlowLogQuery) -> Vec<u8> {
 pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let config = node.settings();
     let Config { memory_bytes, slow_log, .. } = *config;
-    let every = config.snapshots.as_ref().and_then(|snapshots| snapshots.every);
+    let schedule = config.snapshots.as_ref().map(|snapshots| snapshots.schedule.to_string());
     let mut settings = vec![
         ("appendonly", "no".to_owned()),
         // Every node takes writes.
@@ -108,7 +108,7 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ("maxmemory-policy", eviction_name(config.eviction).to_owned()),
         ("notify-keyspace-events", node.keyspace_events().to_string()),
         ("port", config.port.to_string()),
-        ("save", every.map(|every| format!("{} 0", every.as_secs())).unwrap_or_default()),
+        ("save", schedule.unwrap_or_default()),
         ("slowlog-log-slower-than", slow_log.threshold_micros.to_string()),
         ("slowlog-max-len", slow_log.entries_max.to_string()),
         ("timeout", config.idle_timeout.map_or(0, |timeout| timeout.as_secs()).to_string()),

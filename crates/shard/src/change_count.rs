@@ -1,0 +1,30 @@
+//! How many changes clients have made: what `save 900 1` waits for, and Redis shows as changes since the last save.
+//!
+//! Most changes take a CAS token and most deletions are counted anyway, so the count follows from numbers that are
+//! there, and only rare changes add to one of its own. A write that changes nothing does not count, nor do
+//! expiration and eviction. A command on a collection counts once, however many elements it names.
+
+use super::Shard;
+
+impl Shard {
+    /// A number that grows by one with each change. Only differences mean anything; it wraps.
+    pub fn change_count(&self) -> u64 {
+        let counters = &self.counters;
+        let written = match self.has_tombstones() {
+            // Versions are given by coordinators.
+            true => counters.total_items + counters.incr_hits + counters.decr_hits,
+            false => self.next_cas / self.cas_step,
+        };
+        self.other_changes.wrapping_add(written).wrapping_add(counters.delete_hits)
+    }
+
+    /// Counts changes that take no token.
+    pub(super) fn count_changes(&mut self, count: u64) {
+        self.other_changes = self.other_changes.wrapping_add(count);
+    }
+
+    /// Makes [`Shard::change_count`] `count`, after its parts have moved for other reasons than changes.
+    pub(super) fn set_change_count(&mut self, count: u64) {
+        self.count_changes(count.wrapping_sub(self.change_count()));
+    }
+}
