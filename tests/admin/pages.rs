@@ -1,5 +1,7 @@
 //! The console's files and the pages of JSON, on nodes without users. With users: `tests/rights/console.rs`.
 
+use std::time::Instant;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -216,7 +218,7 @@ fn the_ring_names_the_node_that_holds_a_key() {
 }
 
 #[test]
-fn a_node_that_is_still_being_filled_is_healthy_but_not_ready() {
+fn a_node_that_is_being_filled_is_not_ready_until_a_higher_rate_has_ended_that() {
     let links = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let first = Node::start_with(&["--cluster-listen", &links[0]]);
     first.server.wait_for("a cluster", |_| first.status("/ready") == 200);
@@ -226,7 +228,15 @@ fn a_node_that_is_still_being_filled_is_healthy_but_not_ready() {
     let second = Node::start_with(&slowly);
     let is_copying = || second.json("/cluster/status")["arriving_share"].as_f64() > Some(0.0);
     second.server.wait_for("the transfer", |_| second.status("/health") == 200 && is_copying());
+    // Its share takes 20 s at this rate. By the second MB the governor knows all that the cores have settled.
+    let filled = || second.json("/cluster/status")["filled_bytes"].as_u64();
+    second.server.wait_for("2 MB", |_| filled() > Some(2_000_000));
     let (status, body) = second.page("/ready");
     assert!(status.contains("503") && body.contains("copying"), "{status} {body}");
     assert_eq!(first.status("/ready"), 200);
+
+    let (raised, left) = (Instant::now(), 18_000_000 - filled().expect("a number"));
+    second.patch(json!({ "rebalance-rate": "1GiB" }));
+    second.server.wait_for("the end of the transfer", |_| second.status("/ready") == 200);
+    assert!(raised.elapsed().as_secs() < left >> 20, "no faster than at the old rate");
 }

@@ -16,7 +16,7 @@ impl Node {
     }
 
     /// Changes settings, and returns which have changed.
-    fn patch(&self, settings: Value) -> Value {
+    pub(super) fn patch(&self, settings: Value) -> Value {
         let (status, body) = self.patch_with("", settings.to_string().as_bytes());
         assert_eq!(status, 200, "{body}");
         let page: Value = serde_json::from_str(&body).expect("JSON");

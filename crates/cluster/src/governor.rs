@@ -537,6 +537,9 @@ impl Governor {
         let former = self.view.as_ref().map_or(0, |view| view.epoch());
         assert!(roster.epoch > former, "views come in order");
         self.decided_at = now;
+        if roster.has(self.identity().key, self.identity().boot) {
+            self.rebalancing.note_membership(roster.epoch);
+        }
         log(effects, false, roster.epoch, roster.to_string());
         match View::new(roster, self.settings.ring) {
             Ok(view) => {

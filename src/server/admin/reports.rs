@@ -86,11 +86,8 @@ impl Admin {
     /// Whether the node is healthy and, in a cluster, has once held all the data that it should: for whoever
     /// restarts one node after the other. Later changes of the ring do not count, since they concern all at once.
     pub(super) fn ready(&self) -> HttpResponse {
-        let has_data = self.node.config.cluster.as_ref().is_none_or(|config| {
-            let view = self.node.members().unwrap_or_default();
-            let me = view.members.iter().find(|member| *member.id == *config.node_id);
-            me.is_some_and(|me| me.weight.is_some() && me.settled > 0)
-        });
+        let has_data = self.node.config.cluster.is_none()
+            || self.node.members().is_some_and(|view| view.is_filled);
         let (status, name) = match self.status().0 {
             NodeStatus::Ok if has_data => (HttpStatus::Ok, "ok"),
             NodeStatus::Ok => (HttpStatus::Unavailable, "copying"),

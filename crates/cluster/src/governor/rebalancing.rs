@@ -26,13 +26,26 @@ pub(super) struct Rebalancing {
     others: BTreeMap<NodeKey, Status>,
     /// The latest epoch announced to the cores as complete.
     announced: u64,
+    /// The first epoch in whose roster this node has seen itself.
+    joined: Option<u64>,
 }
 
 impl Rebalancing {
     /// The progress of a node that has just started with this many cores.
     pub(super) fn new(core_count: usize) -> Self {
         assert!(core_count > 0, "a node has a core");
-        Self { cores: vec![0; core_count], others: BTreeMap::new(), announced: 0 }
+        Self { cores: vec![0; core_count], others: BTreeMap::new(), announced: 0, joined: None }
+    }
+
+    /// This node is in the roster of `epoch`.
+    pub(super) fn note_membership(&mut self, epoch: u64) {
+        self.joined.get_or_insert(epoch);
+    }
+
+    /// Whether this node has what it was assigned when it joined. Earlier epochs are settled from the start, since
+    /// they assign it nothing.
+    pub(super) fn is_filled(&self) -> bool {
+        self.joined.is_some_and(|joined| self.own_settled() >= joined)
     }
 
     /// A core of this node holds everything up to the roster of `epoch`.

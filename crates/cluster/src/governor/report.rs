@@ -28,6 +28,11 @@ impl Governor {
         }
     }
 
+    /// Whether this node is a member, and has copied what it was assigned when it joined.
+    pub fn is_filled(&self) -> bool {
+        self.is_in_roster() && self.rebalancing.is_filled()
+    }
+
     /// The points of keys that are read very often, through any node.
     pub fn hot_points(&self) -> Vec<Point> {
         self.hot_anywhere.points().collect()
