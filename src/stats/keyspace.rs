@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::tree::ratio;
 use super::url_encoded;
-use ringlane_engine::{BigKey, PrefixCounters, Survey};
+use crate::latency::WINDOWS;
+use ringlane_engine::{BigKey, PREFIX_WINDOWS, PrefixCounters, PrefixReads, Survey};
 use ringlane_shard::Usage;
 use ringlane_types::time::Instant;
 
@@ -68,7 +69,7 @@ fn big_key(big: &BigKey) -> Value {
 
 fn add_prefixes(survey: &Survey, requests: &PrefixCounters, report: &mut Value) {
     let by_bytes = first(survey.prefixes.iter().map(|(prefix, usage)| (&**prefix, usage.bytes)));
-    let mut by_reads = first(requests.all().map(|(prefix, counts)| (prefix, counts.gets)));
+    let mut by_reads = first(requests.all().map(|(prefix, counts)| (prefix, counts.reads.gets)));
     by_reads.retain(|prefix| !by_bytes.contains(prefix));
     let mut listed = survey.unprefixed.clone();
     let rows = by_bytes.into_iter().chain(by_reads).map(|prefix| {
@@ -77,8 +78,14 @@ fn add_prefixes(survey: &Survey, requests: &PrefixCounters, report: &mut Value) 
         let mut row = usage_of(&usage);
         row["prefix"] = url_encoded(prefix).into();
         if let Some(counts) = requests.counts(prefix) {
-            row["reads"] = counts.gets.into();
-            row["hit_ratio"] = ratio(counts.hits, counts.gets).into();
+            add_reads(counts.reads, &mut row);
+            for (reads, length) in counts.recent().into_iter().zip(PREFIX_WINDOWS) {
+                let (name, _) = WINDOWS
+                    .into_iter()
+                    .find(|(_, it)| *it == length)
+                    .expect("all windows are alike");
+                add_reads(reads, &mut row[name]);
+            }
         }
         row
     });
@@ -86,6 +93,11 @@ fn add_prefixes(survey: &Survey, requests: &PrefixCounters, report: &mut Value) 
     report["unprefixed"] = usage_of(&survey.unprefixed);
     let Usage { items, bytes } = survey.all;
     report["others"] = json!({ "items": items - listed.items, "bytes": bytes - listed.bytes });
+}
+
+fn add_reads(PrefixReads { gets, hits }: PrefixReads, object: &mut Value) {
+    object["reads"] = gets.into();
+    object["hit_ratio"] = ratio(hits, gets).into();
 }
 
 /// The prefixes with the highest figures, the highest first.

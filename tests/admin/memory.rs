@@ -61,7 +61,13 @@ fn prefixes_have_their_memory_and_their_hit_ratio() {
     for key in ["cart/00001", "cart/00002", "cart/00003", "cart/none", "absent/1"] {
         client.fetch(key);
     }
-    let page = json(&node, "/prefixes");
+    let mut page = json(&node, "/prefixes");
+    assert_eq!(page["prefixes"][0]["5m"], json!({ "reads": 4, "hit_ratio": 0.75 }));
+    for row in page["prefixes"].as_array_mut().expect("a list") {
+        row.as_object_mut()
+            .expect("a row")
+            .retain(|name, _| !["10s", "1m", "5m"].contains(&&**name));
+    }
     let bytes = 2000 * number(&redis(&mut node.server.connect(), "MEMORY USAGE cart/00001"));
     let cart =
         json!({ "prefix": "cart", "items": 2000, "bytes": bytes, "reads": 4, "hit_ratio": 0.75 });

@@ -75,7 +75,9 @@ pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 pub use output::BoundedOutput;
 pub use perform::Outcome;
 use perform::{CLUSTERED, STANDALONE};
-pub use prefixes::{PREFIX_DELIMITER, PREFIXES_MAX, PrefixCounters, PrefixCounts};
+pub use prefixes::{
+    PREFIX_DELIMITER, PREFIX_WINDOWS, PREFIXES_MAX, PrefixCounters, PrefixCounts, PrefixReads,
+};
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
 pub use serve::CoreRequest;

@@ -9,6 +9,11 @@ pub const PREFIXES_MAX: usize = 1000;
 /// The default delimiter between a prefix and the rest of a key.
 pub const PREFIX_DELIMITER: u8 = b':';
 
+/// Lengths in seconds of the windows over which reads are counted besides. Each reaches back up to half as far again.
+pub const PREFIX_WINDOWS: [u64; 3] = [10, 60, 300];
+/// Marks that are kept for a window: one for each half of it, and one for the half that has begun.
+const MARKS: usize = 3;
+
 /// One core's counts by prefix. Keys without a delimiter are not counted. Nothing is counted until
 /// enabled; when disabled, the counts stay.
 #[derive(Clone, Debug)]
@@ -16,17 +21,46 @@ pub struct PrefixCounters {
     on: bool,
     delimiter: u8,
     prefixes: HashMap<Box<[u8]>, PrefixCounts>,
+    /// The Unix second up to which the windows have moved on.
+    second: u64,
+}
+
+/// Reads of the keys of one prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PrefixReads {
+    /// All of them.
+    pub gets: u64,
+    /// Those that found an item.
+    pub hits: u64,
+}
+
+impl PrefixReads {
+    fn add(&mut self, other: &Self) {
+        self.gets += other.gets;
+        self.hits += other.hits;
+    }
 }
 
 /// The requests for the keys of one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PrefixCounts {
-    /// Reads.
-    pub gets: u64,
-    /// Those that found an item.
-    pub hits: u64,
+    /// Since counting began.
+    pub reads: PrefixReads,
+    /// For each window, what `reads` was when its last halves began, the oldest first.
+    marks: [[PrefixReads; MARKS]; PREFIX_WINDOWS.len()],
     sets: u64,
     deletes: u64,
+}
+
+impl PrefixCounts {
+    /// The reads within each of [`PREFIX_WINDOWS`].
+    pub fn recent(&self) -> [PrefixReads; PREFIX_WINDOWS.len()] {
+        self.marks.map(|[oldest, ..]| {
+            // A read that was under way at the mark may have been put off since, or have hit.
+            let gets = self.reads.gets.saturating_sub(oldest.gets);
+            PrefixReads { gets, hits: (self.reads.hits - oldest.hits).min(gets) }
+        })
+    }
 }
 
 impl Default for PrefixCounters {
@@ -38,7 +72,7 @@ impl Default for PrefixCounters {
 impl PrefixCounters {
     /// No counts yet; prefixes end at `delimiter`.
     pub fn new(delimiter: u8) -> Self {
-        Self { on: false, delimiter, prefixes: HashMap::default() }
+        Self { on: false, delimiter, prefixes: HashMap::default(), second: 0 }
     }
 
     /// The byte at which a prefix ends.
@@ -61,25 +95,38 @@ impl PrefixCounters {
         self.on = on;
     }
 
+    /// Moves the windows on to this Unix second. Call it at least once a second.
+    pub fn advance(&mut self, second: u64) {
+        for (window, length) in PREFIX_WINDOWS.into_iter().enumerate() {
+            let halves = (second / (length / 2)).saturating_sub(self.second / (length / 2));
+            for _ in 0..halves.min(MARKS as u64) {
+                for PrefixCounts { reads, marks, .. } in self.prefixes.values_mut() {
+                    marks[window].rotate_left(1);
+                    marks[window][MARKS - 1] = *reads;
+                }
+            }
+        }
+        self.second = second;
+    }
+
     /// Counts a read.
     pub fn get(&mut self, key: &[u8], hit: bool) {
         if let Some(counts) = self.of(key) {
-            counts.gets += 1;
-            counts.hits += u64::from(hit);
+            counts.reads.add(&PrefixReads { gets: 1, hits: hit.into() });
         }
     }
 
     /// Counts the hit of a read that was counted before its outcome was known.
     pub fn hit(&mut self, key: &[u8]) {
         if let Some(counts) = self.of(key) {
-            counts.hits += 1;
+            counts.reads.hits += 1;
         }
     }
 
     /// Uncounts a deferred read, which is counted again when it is repeated.
     pub fn put_off(&mut self, key: &[u8]) {
         if let Some(counts) = self.of(key) {
-            counts.gets = counts.gets.saturating_sub(1);
+            counts.reads.gets = counts.reads.gets.saturating_sub(1);
         }
     }
 
@@ -101,8 +148,9 @@ impl PrefixCounters {
     pub fn add(&mut self, other: &PrefixCounters) {
         for (prefix, counts) in &other.prefixes {
             if let Some(sum) = self.entry(prefix) {
-                sum.gets += counts.gets;
-                sum.hits += counts.hits;
+                sum.reads.add(&counts.reads);
+                let marks = sum.marks.as_flattened_mut().iter_mut();
+                marks.zip(counts.marks.as_flattened()).for_each(|(sum, mark)| sum.add(mark));
                 sum.sets += counts.sets;
                 sum.deletes += counts.deletes;
             }
@@ -119,7 +167,9 @@ impl PrefixCounters {
         let mut prefixes: Vec<_> = self.prefixes.iter().collect();
         prefixes.sort_unstable_by_key(|(prefix, _)| *prefix);
         let mut text = Vec::new();
-        for (prefix, PrefixCounts { gets, hits, sets, deletes }) in prefixes {
+        for (prefix, PrefixCounts { reads: PrefixReads { gets, hits }, sets, deletes, .. }) in
+            prefixes
+        {
             text.extend_from_slice(b"PREFIX ");
             ringlane_protocol::text::append_word(prefix, &mut text);
             let counts = format!(" get {gets} hit {hits} set {sets} del {deletes}\r\n");
@@ -171,6 +221,27 @@ mod tests {
         assert!(sum.dump().starts_with(b"PREFIX bar get 0 hit 0 set 0 del 2\r\nPREFIX foo get 4"));
         sum.clear();
         assert_eq!(sum.dump(), b"END\r\n");
+    }
+
+    #[test]
+    fn a_window_has_the_reads_of_its_length_and_of_at_most_half_as_long_before() {
+        let mut counters = PrefixCounters { on: true, ..PrefixCounters::default() };
+        let recent = |counters: &PrefixCounters| counters.counts(b"a").expect("counted").recent();
+        for second in 3000..4000 {
+            counters.advance(second);
+            counters.get(b"a:1", second < 3990);
+            for (reads, length) in recent(&counters).into_iter().zip(PREFIX_WINDOWS) {
+                assert!(
+                    (length.min(second - 2999)..=length * 3 / 2).contains(&reads.gets),
+                    "{second}"
+                );
+            }
+        }
+        let mut sum = counters.clone();
+        sum.add(&counters);
+        assert_eq!(recent(&sum)[0], PrefixReads { gets: 30, hits: 10 });
+        counters.advance(4100);
+        assert_eq!(recent(&counters).map(|reads| reads.gets), [0, 0, 250]);
     }
 
     #[test]

@@ -66,6 +66,9 @@ impl CoreState {
     /// Notes the counters from which windows are computed. Call it several times a second.
     pub(in crate::server) fn note_outcomes(&mut self) {
         self.history.note(self.now.as_secs(), &self.engine.commands);
+        if let Some(prefixes) = &mut self.engine.finishing.prefixes {
+            prefixes.advance(self.now.as_secs());
+        }
         let gauges = self.engine.shard.gauges();
         self.peak_bytes = self.peak_bytes.max(gauges.item_bytes + gauges.index_bytes);
     }

@@ -75,6 +75,7 @@ export function bigKeys(who) {
     ITEMS,
     ["Reads", (it) => exact(it.reads), "number"],
     ["Hit ratio", (it) => percent(it.hit_ratio), "number"],
+    ["Last minute", (it) => percent(it["1m"]?.hit_ratio), "number"],
   ], "There is no key.");
 
   async function refresh() {
