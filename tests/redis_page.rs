@@ -127,7 +127,8 @@ fn difference(command: RespCommand) -> &'static str {
             "Looks at all keys of the node, in pieces; counts copies that it keeps for others, too."
         }
         ClusterCountFailureReports => "Nodes are not voted down.",
-        ClusterHelp => "Lists what there is.",
+        AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
+        | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp => "Lists what there is.",
         AclSetUser | AclDelUser => {
             "For this node, until its file is read again; see [users](security.md#users)."
         }

@@ -11,6 +11,16 @@ pub const PATTERN_BYTES_MAX: usize = 1024;
 /// Most bytes that a text must have between the first `*` and the last one, unless they are fixed.
 pub const PLACES_MAX: usize = 64;
 
+/// Whether Redis gives up on a pattern, which then matches nothing: more than 1,000 times it has something
+/// behind a star. Only the first 8 KiB are looked at.
+pub fn is_too_deep(pattern: &[u8]) -> bool {
+    const DEPTH_MAX: usize = 1000;
+    let pattern = &pattern[..pattern.len().min(8 << 10)];
+    let is_last_star =
+        |&(at, _): &(usize, usize)| matches!(pattern[at..], [b'*', next, ..] if next != b'*');
+    parts(pattern).filter(is_last_star).nth(DEPTH_MAX).is_some()
+}
+
 /// A pattern: `*` stands for any bytes, `?` for one, `[a-c_]` for one of these, `[^a]` for another one, and
 /// `\` takes the next byte as it is.
 #[derive(Clone, Debug)]
@@ -217,6 +227,13 @@ fn ranges(class: &[u8], mut each: impl FnMut(u8, u8)) -> (usize, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pattern_is_too_deep_with_more_than_1000_stars_that_something_follows() {
+        let is = |part: &str, times| is_too_deep(part.repeat(times).as_bytes());
+        assert!(is("*?", 1001) && is("**a", 50_000));
+        assert!(!is("*?", 1000) && !is("*", 5000) && !is("\\*a", 2000) && !is("[*]", 2000));
+    }
     use proptest::prelude::*;
 
     fn matches(pattern: &[u8], text: &[u8]) -> bool {

@@ -534,12 +534,16 @@ commands! {
     ObjectIdleTime "OBJECT|IDLETIME" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Returns 1, as no value is shared.
     ObjectRefCount "OBJECT|REFCOUNT" 3 "KEY", Read, Keys::SECOND, READ_KEY;
+    /// Describes these subcommands.
+    ObjectHelp "OBJECT|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the bytes that a key takes with its value.
     MemoryUsage "MEMORY|USAGE" -3 "KEY [SAMPLES NUMBER]", Read, Keys::SECOND, READ_KEY;
     /// Returns where the node's memory is.
     MemoryStats "MEMORY|STATS" 2 "", None, Keys::NONE, ADMIN;
     /// Says what is wrong with the node's memory, and what helps.
     MemoryDoctor "MEMORY|DOCTOR" 2 "", None, Keys::NONE, ADMIN;
+    /// Describes these subcommands.
+    MemoryHelp "MEMORY|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the channels that have subscribers.
     PubSubChannels "PUBSUB|CHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB;
     /// Returns how many subscribers channels have.
@@ -550,6 +554,8 @@ commands! {
     PubSubShardChannels "PUBSUB|SHARDCHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB;
     /// Returns how many subscribers shard channels have.
     PubSubShardNumSub "PUBSUB|SHARDNUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB;
+    /// Describes these subcommands.
+    PubSubHelp "PUBSUB|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the id of the connection.
     ClientId "CLIENT|ID" 2 "", None, Keys::NONE, CONNECTION;
     /// Describes the connection.
@@ -587,6 +593,8 @@ commands! {
     ClientUnblock "CLIENT|UNBLOCK" -3 "ID [TIMEOUT|ERROR]", None, Keys::NONE, CLIENTS;
     /// Closes connections.
     ClientKill "CLIENT|KILL" -3 "ADDRESS|FILTER VALUE [FILTER VALUE]...", None, Keys::NONE, CLIENTS;
+    /// Describes these subcommands.
+    ClientHelp "CLIENT|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns which node answers for which slots.
     ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Returns the nodes, each with its slots.
@@ -608,17 +616,19 @@ commands! {
     /// Returns 0 for every node.
     ClusterCountFailureReports "CLUSTER|COUNT-FAILURE-REPORTS" 3 "NODE", None, Keys::NONE, ADMIN;
     /// Describes these subcommands.
-    ClusterHelp "CLUSTER|HELP" 2 "", None, Keys::NONE, Categories::SLOW;
+    ClusterHelp "CLUSTER|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the number of commands.
     CommandCount "COMMAND|COUNT" 2 "", None, Keys::NONE, CONNECTION;
-    /// Returns the names of all commands.
-    CommandList "COMMAND|LIST" 2 "", None, Keys::NONE, CONNECTION;
+    /// Returns the names of commands.
+    CommandList "COMMAND|LIST" -2 "[FILTERBY MODULE|ACLCAT|PATTERN VALUE]", None, Keys::NONE, CONNECTION;
     /// Describes commands to programs.
     CommandInfo "COMMAND|INFO" -2 "[NAME...]", None, Keys::NONE, CONNECTION;
     /// Describes commands to people.
     CommandDocs "COMMAND|DOCS" -2 "[NAME...]", None, Keys::NONE, CONNECTION;
     /// Returns the keys of a command.
     CommandGetKeys "COMMAND|GETKEYS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION;
+    /// Describes these subcommands.
+    CommandHelp "COMMAND|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns settings.
     ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN;
     /// Changes settings, all or none.
@@ -627,12 +637,16 @@ commands! {
     ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN;
     /// Is refused: the file of settings is the operator's.
     ConfigRewrite "CONFIG|REWRITE" 2 "", None, Keys::NONE, ADMIN;
+    /// Describes these subcommands.
+    ConfigHelp "CONFIG|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the slow commands.
     SlowLogGet "SLOWLOG|GET" -2 "[COUNT]", None, Keys::NONE, ADMIN;
     /// Returns their number.
     SlowLogLen "SLOWLOG|LEN" 2 "", None, Keys::NONE, ADMIN;
     /// Forgets them.
     SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN;
+    /// Describes these subcommands.
+    SlowLogHelp "SLOWLOG|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the latest and the longest stall of each cause.
     LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN;
     /// Returns the stalls of one cause.
@@ -643,8 +657,12 @@ commands! {
     LatencyDoctor "LATENCY|DOCTOR" 2 "", None, Keys::NONE, ADMIN;
     /// Returns how long commands took, as cumulative histograms.
     LatencyHistogram "LATENCY|HISTOGRAM" -2 "[COMMAND...]", None, Keys::NONE, ADMIN;
+    /// Describes these subcommands.
+    LatencyHelp "LATENCY|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the loaded modules.
     ModuleList "MODULE|LIST" 2 "", None, Keys::NONE, ADMIN;
+    /// Describes these subcommands.
+    ModuleHelp "MODULE|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Returns the user of the connection.
     AclWhoAmI "ACL|WHOAMI" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Lists the categories, or the commands of one.
@@ -659,6 +677,8 @@ commands! {
     AclDelUser "ACL|DELUSER" -3 "NAME...", None, Keys::NONE, ADMIN;
     /// Lists the latest refusals of logins and commands.
     AclLog "ACL|LOG" -2 "[COUNT|RESET]", None, Keys::NONE, ADMIN;
+    /// Describes these subcommands.
+    AclHelp "ACL|HELP" 2 "", None, Keys::NONE, ABOVE;
 }
 
 #[cfg(test)]

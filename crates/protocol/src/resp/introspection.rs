@@ -1,10 +1,11 @@
 //! COMMAND: the table of commands as Redis' clients read it.
 
-use super::options::Refusal;
-use super::{RESP_COMMANDS, RespCommand};
+use super::RespCommand;
+use super::options::{Refusal, SYNTAX};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories, Keys};
 use ringlane_types::data::DataWriter;
+use ringlane_types::glob::{PATTERN_BYTES_MAX, Pattern};
 
 /// The answer to COMMAND, or to a subcommand of it, with these arguments.
 pub(super) fn describe(command: RespCommand, names: Arguments<'_>, answer: &mut DataWriter<'_>) {
@@ -12,10 +13,6 @@ pub(super) fn describe(command: RespCommand, names: Arguments<'_>, answer: &mut 
     let is_above = |command: &RespCommand| !command.is_subcommand();
     match command {
         RespCommand::CommandCount => answer.integer(all().filter(is_above).count() as i64),
-        RespCommand::CommandList => {
-            answer.list(RESP_COMMANDS.len());
-            all().for_each(|command| name(command, answer));
-        }
         RespCommand::CommandInfo if !names.0.is_empty() => {
             answer.list(names.count());
             for name in names {
@@ -37,6 +34,45 @@ pub(super) fn describe(command: RespCommand, names: Arguments<'_>, answer: &mut 
             answer.list(all().filter(is_above).count());
             all().filter(is_above).for_each(|command| information(command, answer));
         }
+    }
+}
+
+/// The commands that `COMMAND LIST [FILTERBY MODULE|ACLCAT|PATTERN value]` names.
+pub(super) fn listed(mut words: Arguments<'_>) -> Result<Vec<RespCommand>, Refusal> {
+    let mut commands = RespCommand::ALL.to_vec();
+    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    let (filter, value) = match [(); 4].map(|()| words.next()) {
+        [None, ..] => return Ok(commands),
+        [Some(first), Some(filter), Some(value), None] if is(first, "FILTERBY") => (filter, value),
+        _ => return Err(SYNTAX),
+    };
+    if is(filter, "MODULE") {
+        commands.clear();
+    } else if is(filter, "ACLCAT") {
+        commands.retain(|it| it.spec().command.categories.names().any(|name| is(value, name)));
+    } else if is(filter, "PATTERN") {
+        let pattern = Some(value).filter(|value| value.len() <= PATTERN_BYTES_MAX);
+        let pattern = pattern.and_then(|value| Pattern::new(&value.to_ascii_uppercase()));
+        let pattern = pattern.ok_or("ERR the pattern is too long")?;
+        commands.retain(|it| pattern.matches(it.spec().command.name.as_bytes()));
+    } else {
+        return Err(SYNTAX);
+    }
+    Ok(commands)
+}
+
+/// The answer to `help`, the subcommand HELP of some command: two lines for each of its siblings.
+pub(super) fn help(help: RespCommand, answer: &mut DataWriter<'_>) {
+    let words =
+        |command: RespCommand| command.spec().command.name.split_once('|').expect("a subcommand");
+    let (above, _) = words(help);
+    let siblings = || RespCommand::named(above.as_bytes()).expect("it has a row").subcommands();
+    answer.list(1 + 2 * siblings().count());
+    answer.word(&format!("{above} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
+    for sibling in siblings() {
+        let spec = &sibling.spec().command;
+        answer.word(format!("{} {}", words(sibling).1, spec.arguments).trim_end());
+        answer.word(&format!("    {}", spec.summary));
     }
 }
 
@@ -79,7 +115,8 @@ fn find(name: &[u8]) -> Option<RespCommand> {
     }
 }
 
-fn name(command: RespCommand, answer: &mut DataWriter<'_>) {
+/// Writes its name, as Redis spells it.
+pub(super) fn name(command: RespCommand, answer: &mut DataWriter<'_>) {
     answer.bytes(command.spec().command.name.to_lowercase().as_bytes());
 }
 

@@ -16,7 +16,6 @@ impl<'b> Invocation<'b, '_> {
     pub(super) fn about_cluster(mut self) -> Decoded<'b> {
         use RespCommand::*;
         let query = match self.command {
-            ClusterHelp => return Ok(self.help()),
             ClusterKeySlot => {
                 let key = self.argument()?;
                 return Ok(self.ask(RespQuery::KeySlot(key)));
@@ -42,24 +41,6 @@ impl<'b> Invocation<'b, '_> {
             _ => unreachable!("{:?} is not for the node", self.command),
         };
         Ok(self.ask(RespQuery::Cluster(query)))
-    }
-
-    /// CLUSTER HELP: a line for each subcommand.
-    fn help(&self) -> crate::Step<'b> {
-        let lines = RespCommand::Cluster.subcommands().map(|command| {
-            let spec = &command.spec().command;
-            let (_, name) = spec.name.split_once('|').expect("it is a subcommand");
-            [
-                format!("{name} {}", spec.arguments).trim_end().to_owned(),
-                format!("    {}", spec.summary),
-            ]
-        });
-        let lines: Vec<String> = lines.flatten().collect();
-        self.data(|answer| {
-            answer.list(1 + lines.len());
-            answer.word("CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
-            lines.iter().for_each(|line| answer.word(line));
-        })
     }
 }
 

@@ -82,7 +82,14 @@ impl RespDecoder {
                     keys.iter().for_each(|key| answer.bytes(key));
                 }))
             }
-            Command | CommandCount | CommandList | CommandInfo | CommandDocs => {
+            CommandList => {
+                let commands = introspection::listed(arguments)?;
+                Ok(call.data(|answer| {
+                    answer.list(commands.len());
+                    commands.iter().for_each(|command| introspection::name(*command, answer));
+                }))
+            }
+            Command | CommandCount | CommandInfo | CommandDocs => {
                 let names = call.few_arguments()?;
                 Ok(call.data(|answer| introspection::describe(command, names, answer)))
             }

@@ -109,9 +109,6 @@ pub(super) fn wrong_number(command: RespCommand) -> Refusal {
 
 pub(super) fn unknown_subcommand(command: RespCommand, subcommand: &[u8]) -> Refusal {
     let command = command.spec().command.name;
-    if subcommand.eq_ignore_ascii_case(b"HELP") {
-        return format!("ERR unknown subcommand 'HELP'. Try COMMAND DOCS {command}.").into();
-    }
     format!("ERR unknown subcommand '{}'. Try {command} HELP.", shown(subcommand)).into()
 }
 

@@ -3,12 +3,13 @@
 use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, is_key};
 use crate::AdminCommand;
+use crate::resp::introspection;
 use crate::resp::options::{Refusal, SYNTAX, integer};
 use crate::resp::{PopQuery, RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery, StallQuery};
 use crate::watch::WatchFilter;
 use ringlane_types::ValueType;
 use ringlane_types::call::{self, Arguments, Function};
-use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern};
+use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern, is_too_deep};
 use ringlane_types::key::{Database, Databases};
 
 impl<'b> Invocation<'b, '_> {
@@ -18,8 +19,11 @@ impl<'b> Invocation<'b, '_> {
         Ok(match self.command {
             DbSize => self.ask(RespQuery::ItemCount(self.database)),
             Keys => {
-                let pattern = checked_pattern(self.argument()?)?;
-                self.ask(RespQuery::Keys(self.database, pattern))
+                let pattern = self.argument()?;
+                if is_too_deep(pattern) {
+                    return Ok(self.data(|answer| answer.list(0)));
+                }
+                self.ask(RespQuery::Keys(self.database, checked_pattern(pattern)?))
             }
             Scan => {
                 let scan = read_scan(self.arguments)?;
@@ -52,6 +56,10 @@ impl<'b> Invocation<'b, '_> {
                 return self.about_stalls();
             }
             ModuleList => self.data(|answer| answer.list(0)),
+            AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
+            | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp => {
+                self.data(|answer| introspection::help(self.command, answer))
+            }
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
             SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),
