@@ -20,6 +20,7 @@ use super::shared_snapshots::SharedSnapshots;
 use crate::config::{Config, SnapshotConfig};
 
 mod core;
+mod direct;
 pub mod directory;
 mod loading;
 mod saving;

@@ -85,6 +85,11 @@ impl<W: Write> BatchWriter<W> {
         &self.out
     }
 
+    /// The same, to be changed.
+    pub fn out_mut(&mut self) -> &mut W {
+        &mut self.out
+    }
+
     /// Adds the end marker. Returns what the manifest says of the file.
     pub fn finish(&mut self, summary: CoreSummary) -> io::Result<CoreFile> {
         self.write_batch(&[])?;

@@ -14,6 +14,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use super::direct::DirectReader;
 use ringlane_snapshot::{BatchReader, SavedRecord, SnapshotFault, SnapshotManifest};
 
 pub(super) const MANIFEST: &str = "manifest";
@@ -91,6 +92,7 @@ impl Generation {
         mut show: impl FnMut(u64, SavedRecord<'_>),
     ) -> Result<(), String> {
         self.with_file(&core_file(core), |file| {
+            let file = DirectReader::new(file)?;
             let mut reader =
                 BatchReader::new(file, manifest.id, core as u32, &manifest.files[core])?;
             let (mut number, mut position) = (0, 0);

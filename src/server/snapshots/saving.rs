@@ -3,15 +3,13 @@
 //! Cores go on noting deletions until the last of them has passed all its keys, so that a key that is gone by then
 //! is gone from the snapshot, whichever core had it.
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Advice, fadvise};
-
 use super::core::{Handover, Order, emptied};
+use super::direct::DirectWriter;
 use super::directory::{self, MANIFEST};
 use super::{Keeper, LOOK_EVERY, shared};
 use crate::config::size::Size;
@@ -20,9 +18,6 @@ use crate::server::random_seed;
 use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest};
 use ringlane_types::time::Instant as WallTime;
 
-/// After so many bytes the kernel is told to write the files and forget them, so that they neither take the memory
-/// of items nor reach the disk all at once.
-const CACHED_BYTES: u64 = 8 << 20;
 /// How much of a delay is made up for by writing faster.
 const BURST: Duration = Duration::from_millis(20);
 
@@ -77,7 +72,7 @@ impl Keeper {
         let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
         let open = |core: usize| {
             let file = directory::create(&path.join(directory::core_file(core)))?;
-            BatchWriter::new(file, id, core as u32, self.config.compression)
+            BatchWriter::new(DirectWriter::new(file), id, core as u32, self.config.compression)
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
         let files = self.collect(node, &mut writers, is_final, changes)?;
@@ -90,10 +85,7 @@ impl Keeper {
             is_final,
             files,
         };
-        for writer in &writers {
-            writer.out().sync_all()?;
-            forget_cached(writer.out());
-        }
+        writers.iter_mut().try_for_each(|writer| writer.out_mut().finish())?;
         write_manifest(&path, &manifest)?;
         Ok(manifest)
     }
@@ -102,14 +94,14 @@ impl Keeper {
     fn collect(
         &self,
         node: &Node,
-        writers: &mut [BatchWriter<File>],
+        writers: &mut [BatchWriter<DirectWriter>],
         is_final: bool,
         changes: &mut u64,
     ) -> Result<Vec<CoreFile>, Unsaved> {
         let (sender, handovers) = mpsc::channel();
         self.order_all(node, || Order::Save(sender.clone()));
         let mut files = vec![None; writers.len()];
-        let (mut walking, mut cached, mut due) = (writers.len(), 0, Instant::now());
+        let (mut walking, mut due) = (writers.len(), Instant::now());
         while files.contains(&None) {
             if !is_final && node.is_stopping() {
                 return Err(Unsaved::Overtaken);
@@ -124,11 +116,6 @@ impl Keeper {
                     self.order(node, core, Order::Written(emptied(batch)));
                     let share = bytes as f64 / self.config.bytes_per_second as f64;
                     due = due.max(Instant::now() - BURST) + Duration::from_secs_f64(share);
-                    cached += bytes;
-                    if cached >= CACHED_BYTES {
-                        writers.iter().map(BatchWriter::out).for_each(forget_cached);
-                        cached = 0;
-                    }
                 }
                 Ok(Handover::Begun(count)) => *changes += count,
                 Ok(Handover::Walked) => {
@@ -158,9 +145,4 @@ fn write_manifest(snapshot: &Path, manifest: &SnapshotManifest) -> io::Result<()
     let mut file = directory::create(&snapshot.join(MANIFEST))?;
     io::Write::write_all(&mut file, &manifest.encode())?;
     file.sync_all()
-}
-
-/// Has the kernel begin to write what it holds of a file, and drop what it has written. Only advice.
-fn forget_cached(file: &File) {
-    let _ = fadvise(file, 0, None, Advice::DontNeed);
 }
