@@ -14,26 +14,18 @@ impl Collection {
         show_elements(layout_of(value_type), &packed[COUNT_BYTES..], &mut show);
     }
 
-    /// The same for about `bytes` of one that has blocks, which `read` finds. Begins at element number `from`: 0, or
-    /// what the last call has returned if nothing has changed since. `None` at the end.
-    pub fn show_blocks<'m>(
-        &self,
-        (from, bytes): (usize, usize),
-        read: impl Fn(BlockId) -> &'m [u8],
-        mut show: impl FnMut(&[u8]),
-    ) -> Option<usize> {
+    /// The same for the elements in one of its [blocks](Self::element_blocks).
+    pub fn show_block(value_type: ValueType, elements: &[u8], mut show: impl FnMut(&[u8])) {
+        show_elements(layout_of(value_type), elements, &mut show);
+    }
+
+    /// The blocks of one that is not packed, in order, with the bytes of their elements.
+    pub fn element_blocks(&self) -> Vec<(BlockId, u32)> {
         let blocks = self.elements.blocks();
-        let (mut place, before) = blocks.at_index(from);
-        assert_eq!(before, 0, "the last call has ended with a block");
-        let (mut next, mut shown) = (from, 0);
-        while shown < bytes {
-            let block = blocks.get(place);
-            let elements = &read(block.id)[..block.bytes as usize];
-            show_elements(layout_of(self.value_type), elements, &mut show);
-            (next, shown) = (next + block.count as usize, shown + elements.len());
-            place = blocks.next(place).filter(|_| next < blocks.count())?;
-        }
-        Some(next)
+        let places = std::iter::successors(Some(blocks.at_index(0).0), |place| blocks.next(*place));
+        let mut all = Vec::with_capacity(self.block_count());
+        all.extend(places.map(|place| (blocks.get(place).id, blocks.get(place).bytes)));
+        all
     }
 }
 

@@ -118,6 +118,16 @@ impl Collections {
     }
 }
 
+impl Chunks<'_> {
+    /// Tells a snapshot that is under way of a block that is about to change or go, or `is_new`.
+    #[inline]
+    fn announce(&mut self, block: BlockId, is_new: bool) {
+        if self.shard.saving.is_some() {
+            self.shard.preserve_block(self.owner, block, is_new);
+        }
+    }
+}
+
 impl Memory for Chunks<'_> {
     fn allocate(&mut self, bytes: usize) -> Option<BlockId> {
         let slab = &self.shard.slab;
@@ -125,10 +135,12 @@ impl Memory for Chunks<'_> {
         let class = (wanted <= slab.chunk_bytes_max()).then(|| slab.class_for(wanted))?;
         let chunk = self.shard.allocate_chunk(class, self.now)?;
         item::write_piece(self.shard.slab.memory_mut(), chunk, self.owner);
+        self.announce(BlockId(chunk.0), true);
         Some(BlockId(chunk.0))
     }
 
     fn free(&mut self, block: BlockId) {
+        self.announce(block, false);
         self.shard.slab.free(ItemRef(block.0));
     }
 
@@ -140,6 +152,7 @@ impl Memory for Chunks<'_> {
     }
 
     fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
+        self.announce(block, false);
         let (slab, chunk) = (&mut self.shard.slab, ItemRef(block.0));
         let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
         &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]

@@ -346,6 +346,8 @@ impl Shard {
             let Chain { spans, collection } = &mut self.chains[chain as usize];
             if let Some(collection) = collection {
                 collection.relocate(BlockId(from.0), BlockId(to.0));
+                self.preserve_block(head.item, BlockId(from.0), false);
+                self.preserve_block(head.item, BlockId(to.0), true);
                 self.slab.free(from);
                 return;
             }

@@ -5,19 +5,19 @@
 //! whether a key has been passed. An item is saved as it is at that moment. If it goes later, for whatever reason, a
 //! deletion follows it; a flush makes void what was written before it.
 //!
-//! A long string is pinned and written in parts. A large collection is written in parts as long as it does not
-//! change; if it does, it is written again in one go, which is the only work here that has no bound.
+//! A long string is pinned and written in parts. So is a large collection, as it was at its first part: see `frozen`.
 //!
 //! Refused: copying items before they change, which needs memory in proportion to the writes; following all changes,
 //! which a snapshot with a limited rate might never catch up with.
 
 use std::mem;
 
+use super::Shard;
 use super::item::{self, EXTENSIONS, Head};
 use super::removal::RemovalReason;
-use super::{PIECE_HEADER_BYTES, Shard};
 use crate::prefetch::prefetch;
-use ringlane_collections::{BlockId, Collection};
+use frozen::Frozen;
+use ringlane_collections::Collection;
 use ringlane_snapshot::{CoreSummary, SavedItem, SavedRecord, SavedRecords, put_element};
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
@@ -25,12 +25,15 @@ use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
+mod frozen;
 #[cfg(test)]
 mod tests;
 
-/// A slice ends after this many bytes, or this many buckets. Also the length of a part.
-const SLICE_BYTES: usize = 64 << 10;
-const SLICE_BUCKETS: usize = 32;
+/// A slice ends after this many bytes, or this many buckets: a request that arrives meanwhile waits for it.
+const SLICE_BYTES: usize = 16 << 10;
+const SLICE_BUCKETS: usize = 12;
+/// The length of a part of a value.
+const PART_BYTES: usize = 64 << 10;
 /// Longest value that is written with its bucket.
 const SHORT_BYTES: usize = 16 << 10;
 /// Bytes of deletions that may wait for [`Shard::save_removals`]. With more the snapshot is lost.
@@ -54,12 +57,11 @@ pub(super) struct Saving {
 }
 
 /// Where the next part of a value begins.
-#[derive(Clone, Copy)]
 enum Part {
     /// At this byte of a pinned item.
     String { item: ItemRef, at: usize },
-    /// At this element of a collection, if it still has this version.
-    Collection { version: u64, at: usize },
+    /// At the next block of a collection, which `is_repeated` if it has replaced one that was being written.
+    Collection { frozen: Frozen, is_repeated: bool },
 }
 
 /// What is to be done about a collection.
@@ -81,6 +83,14 @@ impl Saving {
     /// Notes that all items are gone, and the index begins anew.
     pub(super) fn note_clear(&mut self) {
         self.position = END;
+        self.frozen().into_iter().for_each(|frozen| frozen.chain = None);
+    }
+
+    fn frozen(&mut self) -> Option<&mut Frozen> {
+        match &mut self.part {
+            Some(Part::Collection { frozen, .. }) => Some(frozen),
+            _ => None,
+        }
     }
 
     pub(super) fn note_flush(&mut self, databases: Databases) {
@@ -119,6 +129,9 @@ impl Shard {
     pub(super) fn note_unsaved(&mut self, head: &Head, reason: RemovalReason) {
         let Some(saving) = &mut self.saving else { return };
         let memory = self.slab.memory();
+        if let Some(frozen) = saving.frozen().filter(|it| it.chain == head.chain(memory)) {
+            frozen.chain = None;
+        }
         let place = head.hash(memory, &self.hash_secret).bucket_bits().reverse_bits();
         if reason != RemovalReason::Flushed && u64::from(place) < saving.position {
             saving.has_overflowed |= saving.removed.len() > REMOVED_BYTES_MAX;
@@ -155,7 +168,8 @@ impl Shard {
         while out.len() < full {
             if let Some(key) = saving.apart.pop() {
                 let state = state_of(self.hash_key(key.get()));
-                let waits = state == CollectionState::Changing;
+                let is_frozen = saving.frozen().is_some_and(|frozen| frozen.chain.is_some());
+                let waits = state == CollectionState::Changing && !is_frozen;
                 if !waits {
                     saving.part = self.save_part(&mut saving, key.get(), state, out, now);
                 }
@@ -219,33 +233,52 @@ impl Shard {
             }
             return next.map(|at| Part::String { item, at });
         }
-        let Some(head) = self.find_alive(key, now).filter(|_| state != CollectionState::Torn)
-        else {
+        let is_replaced = match saving.part.take() {
+            Some(Part::Collection { mut frozen, is_repeated }) if frozen.chain.is_some() => {
+                // A flush or its deadline has ended it, if it is not alive.
+                if self.find_alive(key, now).is_some() {
+                    let has_more = self.put_frozen((&mut frozen, key), &mut saving.summary, out);
+                    return has_more.then_some(Part::Collection { frozen, is_repeated });
+                }
+                Some(is_repeated)
+            }
+            Some(Part::Collection { is_repeated, .. }) => Some(is_repeated),
+            _ => None,
+        };
+        // A key that is replaced again and again counts as stored meanwhile, or the snapshot might never end.
+        let is_wanted = state != CollectionState::Torn && is_replaced != Some(true);
+        let Some(head) = self.find_alive(key, now).filter(|_| is_wanted) else {
             saving.put_deletion(key, out);
             return None;
         };
-        let is_string = self.type_of(&head) == ValueType::String;
-        let (from, is_repeated) = match saving.part {
-            Some(Part::Collection { version, at }) if !is_string && version == head.version => {
-                (at, false)
-            }
-            part => (0, part.is_some() && !is_string),
-        };
-        let mut at = self.put_part(&mut saving.summary, &head, from, out, now)?;
-        if is_repeated {
-            // It might change again before each further attempt has ended.
-            loop {
-                at = self.put_part(&mut saving.summary, &head, at, out, now)?;
-            }
+        if self.type_of(&head) != ValueType::String
+            && let Some(chain) = head.chain(self.slab.memory())
+        {
+            let mut frozen = self.freeze(&head, chain, now);
+            let has_more = self.put_frozen((&mut frozen, key), &mut saving.summary, out);
+            return has_more
+                .then_some(Part::Collection { frozen, is_repeated: is_replaced.is_some() });
         }
-        if is_string {
-            self.pin(head.item);
-            return Some(Part::String { item: head.item, at });
-        }
-        Some(Part::Collection { version: head.version, at })
+        let at = self.put_part(&mut saving.summary, &head, 0, out, now)?;
+        self.pin(head.item);
+        Some(Part::String { item: head.item, at })
     }
 
-    /// Appends a part of a value, from byte or element number `from` on. Returns where the rest begins.
+    /// What the first record of an item says.
+    fn saved_item(&self, head: &Head, now: Instant) -> SavedItem {
+        SavedItem {
+            is_first: true,
+            is_last: false,
+            value_type: self.type_of(head),
+            marks: head.marks & !EXTENSIONS,
+            flags: head.flags(self.slab.memory()),
+            version: head.version,
+            deadline: self.deadline_of(head),
+            idle_seconds: item::seconds_between(self.used_at(head), item::stamp(now)),
+        }
+    }
+
+    /// Appends a packed collection, or a part of a string from byte `from` on. Returns where the rest begins.
     fn put_part(
         &self,
         summary: &mut CoreSummary,
@@ -255,22 +288,15 @@ impl Shard {
         now: Instant,
     ) -> Option<usize> {
         let memory = self.slab.memory();
-        let mut saved = SavedItem {
-            is_first: from == 0,
-            is_last: false,
-            value_type: self.type_of(head),
-            marks: head.marks & !EXTENSIONS,
-            flags: head.flags(memory),
-            version: head.version,
-            deadline: self.deadline_of(head),
-            idle_seconds: item::seconds_between(self.used_at(head), item::stamp(now)),
-        };
+        let mut saved = SavedItem { is_first: from == 0, ..self.saved_item(head, now) };
         let (start, mut next) = (out.len(), None);
         saved.put(head.full_key(memory), out, |out| {
-            next = match saved.value_type {
-                ValueType::String => self.put_bytes(head, from, out),
-                _ => self.put_elements(head, from, out),
-            };
+            if saved.value_type == ValueType::String {
+                next = self.put_bytes(head, from, out);
+            } else {
+                let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
+                Collection::show_packed(saved.value_type, packed, |it| put_element(it, out));
+            }
             next.is_none()
         });
         saved.is_last = next.is_none();
@@ -279,25 +305,13 @@ impl Shard {
     }
 
     fn put_bytes(&self, head: &Head, from: usize, out: &mut Vec<u8>) -> Option<usize> {
-        let (value, end, mut at) = (self.value_of(head), from + SLICE_BYTES, 0);
+        let (value, end, mut at) = (self.value_of(head), from + PART_BYTES, 0);
         for piece in value.parts() {
             let within = |position: usize| position.saturating_sub(at).min(piece.len());
             out.extend_from_slice(&piece[within(from)..within(end)]);
             at += piece.len();
         }
         (end < at).then_some(end)
-    }
-
-    fn put_elements(&self, head: &Head, from: usize, out: &mut Vec<u8>) -> Option<usize> {
-        let (memory, show) = (self.slab.memory(), |string: &[u8]| put_element(string, out));
-        let Some(chain) = head.chain(memory) else {
-            let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
-            Collection::show_packed(self.type_of(head), packed, show);
-            return None;
-        };
-        let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
-        let read = |block: BlockId| &memory[item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES..];
-        collection.show_blocks((from, SLICE_BYTES), read, show)
     }
 
     fn find_alive(&self, key: Key<'_>, now: Instant) -> Option<Head> {

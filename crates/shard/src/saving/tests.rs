@@ -192,32 +192,95 @@ fn whatever_happens_meanwhile_no_key_is_twice_in_it_none_that_has_gone_and_all_t
 #[test]
 fn what_changes_between_its_parts_is_not_torn() {
     type Change = fn(&mut Shard);
-    let changes: [(Change, Option<usize>); 5] = [
-        (|_| {}, Some(3000)),
-        (|it| drop(call(it, "key", Function::LPop, &[])), Some(2998)),
-        (|it| _ = ask(it, "key", Operation::Delete(Delete::default())), None),
-        (|it| it.flush(Databases::only(Database::FIRST)), None),
-        (|it| it.flush(Databases::only(Database::FIRST).others()), Some(3000)),
+    let changes: [(Change, bool); 5] = [
+        (|_| {}, true),
+        (|it| drop(call(it, "key", Function::LPop, &[])), true),
+        (|it| _ = ask(it, "key", Operation::Delete(Delete::default())), false),
+        (|it| it.flush(Databases::only(Database::FIRST)), false),
+        (|it| it.flush(Databases::only(Database::FIRST).others()), true),
     ];
-    for (change, count) in changes {
+    for (change, stays) in changes {
         let mut old = shard(8, Eviction::Lru, 5);
         fill_list(&mut old, "key", 3000);
-        // At the first change it is written again, and no slice follows.
-        let mut new = load(&save(&mut old, change), shard(8, Eviction::Lru, 6));
-        let length: usize =
-            call(&mut new, "key", Function::LLen, &[])[1..].trim().parse().expect("a number");
-        assert!(count.map_or(0..=0, |count| count..=count + 1).contains(&length), "{length}");
-        let whole = |it: &mut Shard| call(it, "key", Function::LRange, &["-2998", "-1"]);
-        assert!(whole(&mut new) == whole(&mut old));
+        let whole = |it: &mut Shard| call(it, "key", Function::LRange, &["0", "-1"]);
+        let mut states = vec![whole(&mut old)];
+        let saved = save(&mut old, |old| {
+            change(old);
+            states.push(whole(old));
+        });
+        let loaded = whole(&mut load(&saved, shard(8, Eviction::Lru, 6)));
+        assert!(states.contains(&loaded) && (loaded != "*0\r\n") == stays);
     }
     let mut old = shard(8, Eviction::Lru, 5);
     set(&mut old, "key", &[1; 200_000]);
     let saved = save(&mut old, |it| {
-        call(it, "key", Function::SetRange, &["199999", "x"]);
-        set(it, "key", &[2; 200_000]);
+        if it.saving.as_ref().is_some_and(|saving| saving.part.is_some()) {
+            call(it, "key", Function::SetRange, &["199999", "x"]);
+            set(it, "key", &[2; 200_000]);
+        }
     });
     assert!(get(&mut load(&saved, shard(8, Eviction::Lru, 6)), "key") == Some(vec![1; 200_000]));
     old.check_invariants();
+}
+
+#[test]
+fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
+    use Function::*;
+    let name = |number: usize| format!("{number:060}");
+    for (add, remove, show) in [
+        (RPush, LPop, (LRange, &["0", "-1"][..])),
+        (SAdd, SRem, (SMembers, &[])),
+        (HSet, HDel, (HGetAll, &[])),
+        (ZAdd, ZRem, (ZRange, &["0", "-1", "WITHSCORES"])),
+    ] {
+        let put = |shard: &mut Shard, number: usize| {
+            let (name, other) = (name(number), (number * 7919 % 10_007).to_string());
+            match add {
+                HSet => call(shard, "key", add, &[&name, &other]),
+                ZAdd => call(shard, "key", add, &[&other, &name]),
+                _ => call(shard, "key", add, &[&name]),
+            }
+        };
+        let view = |shard: &mut Shard| {
+            let all = call(shard, "key", show.0, show.1);
+            let mut lines: Vec<_> = all.lines().map(str::to_owned).collect();
+            if matches!(add, SAdd | HSet) {
+                lines.sort();
+            }
+            lines
+        };
+        let (mut old, mut out, mut next) = (shard(8, Eviction::None, 12), Vec::new(), 0);
+        for number in 0..8000 {
+            put(&mut old, number);
+            call(&mut old, "gaps", RPush, &[&name(number)]);
+        }
+        ask(&mut old, "gaps", Operation::Delete(Delete::default()));
+        let expected = view(&mut old);
+        old.begin_save();
+        let mut before = 0;
+        while old.save_slice(&mut out, NOW, |_| CollectionState::Whole) {
+            assert!(out.len() - before < 2 * PART_BYTES, "{add:?}");
+            before = out.len();
+            if before == 0 {
+                continue;
+            }
+            for number in next..next + 1500 {
+                let name = name(number);
+                call(&mut old, "key", remove, &[name.as_str()][..usize::from(remove != LPop)]);
+                put(&mut old, 8000 + number);
+            }
+            next += 1500;
+            // Blocks also move.
+            let class = crate::stats::class_number(old.slab.class_for(2048));
+            old.reassign_page(class.into(), 1);
+            (0..50).for_each(|_| _ = old.maintain(NOW, 64));
+        }
+        old.end_save();
+        old.check_invariants();
+        assert!(next > 8000 && old.counters.slabs_moved > 0, "{add:?} {next}");
+        assert_eq!(records(&out).filter(|it| it.item.is_some_and(|it| it.is_first)).count(), 1);
+        assert!(view(&mut load(&out, shard(32, Eviction::Lru, 13))) == expected, "{add:?}");
+    }
 }
 
 #[test]

@@ -1,0 +1,95 @@
+//! A large collection as it was when the snapshot reached it, while clients go on changing it.
+//!
+//! The list of its blocks is noted at once: 8 bytes for each 2 KiB. A block that is about to change, move or go before
+//! it has been written is copied first. So a command pays for the blocks that it touches, no more is ever held than
+//! the collection had, and however busy it is, it is written once.
+//!
+//! Refused: beginning again at each change, which never ends on a busy queue; copying all of it in one turn.
+
+use std::collections::{BTreeMap, HashSet};
+use std::vec::IntoIter;
+
+use super::PART_BYTES;
+use crate::item::{self, Head};
+use crate::{PIECE_HEADER_BYTES, Shard};
+use ringlane_collections::{BlockId, Collection};
+use ringlane_snapshot::{CoreSummary, SavedItem, put_element};
+use ringlane_types::key::Key;
+use ringlane_types::request::ItemRef;
+use ringlane_types::time::Instant;
+
+/// What is left to write of it.
+pub(super) struct Frozen {
+    /// The number of its chain; `None` once its item has gone.
+    pub(super) chain: Option<u32>,
+    /// What its next record says.
+    saved: SavedItem,
+    /// Its blocks, with the bytes of their elements.
+    blocks: IntoIter<(BlockId, u32)>,
+    /// Blocks that need no copy: they have been written or copied, or are new.
+    settled: HashSet<u32, ahash::RandomState>,
+    copies: BTreeMap<u32, Box<[u8]>>,
+}
+
+impl Shard {
+    /// Freezes the collection in this chain.
+    pub(super) fn freeze(&self, head: &Head, chain: u32, now: Instant) -> Frozen {
+        let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
+        let blocks = collection.element_blocks();
+        let hasher = self.hash_secret.table_hasher();
+        Frozen {
+            chain: Some(chain),
+            saved: self.saved_item(head, now),
+            settled: HashSet::with_capacity_and_hasher(2 * blocks.len(), hasher),
+            blocks: blocks.into_iter(),
+            copies: BTreeMap::new(),
+        }
+    }
+
+    /// Appends its next part. False after the last one.
+    pub(super) fn put_frozen(
+        &self,
+        (frozen, key): (&mut Frozen, Key<'_>),
+        summary: &mut CoreSummary,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let (mut saved, start) = (frozen.saved, out.len());
+        saved.put(key, out, |out| {
+            while out.len() - start < PART_BYTES
+                && let Some((block, bytes)) = frozen.blocks.next()
+            {
+                frozen.settled.insert(block.0);
+                let copy = frozen.copies.remove(&block.0);
+                let elements =
+                    &copy.as_deref().unwrap_or_else(|| self.block(block))[..bytes as usize];
+                Collection::show_block(saved.value_type, elements, |it| put_element(it, out));
+            }
+            frozen.blocks.len() == 0
+        });
+        (saved.is_last, frozen.saved.is_first) = (frozen.blocks.len() == 0, false);
+        summary.count(&saved, out.len() - start);
+        !saved.is_last
+    }
+
+    /// Notes that a block of the collection in the item `owner` is about to change or go, or `is_new`.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn preserve_block(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
+        let Some(mut saving) = self.saving.take() else { return };
+        let memory = self.slab.memory();
+        if let Some(frozen) = saving.frozen().filter(|it| it.chain.is_some() && owner != ItemRef(0))
+            && frozen.chain == Head::read(memory, owner).chain(memory)
+            && frozen.settled.insert(block.0)
+            && !is_new
+        {
+            frozen.copies.insert(block.0, self.block(block).into());
+        }
+        self.saving = Some(saving);
+    }
+
+    fn block(&self, block: BlockId) -> &[u8] {
+        let chunk = ItemRef(block.0);
+        &self.slab.memory()[item::offset(chunk)..]
+            [PIECE_HEADER_BYTES..self.slab.chunk_bytes_of(chunk)]
+    }
+}
