@@ -1,6 +1,8 @@
 //! How the real server's life begins and ends: signals, the pid file, the unix socket's path.
 
 mod live;
+#[path = "lifecycle/loading.rs"]
+mod loading;
 #[path = "lifecycle/snapshots.rs"]
 mod snapshots;
 

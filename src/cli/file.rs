@@ -116,6 +116,7 @@ mod tests {
             snapshot-compression = "lz4"
             snapshot-max-age = "1h"
             snapshot-strict = true
+            serve-while-loading = true
             pid-file = "/tmp/ringlane.pid"
             cluster-listen = "0.0.0.0:7000"
             cluster-advertise = "127.0.0.2:7000"

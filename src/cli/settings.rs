@@ -293,6 +293,9 @@ pub struct Settings {
     /// Refuse to start if the newest snapshot is faulty, too old or too large
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = SNAPSHOTS)]
     pub snapshot_strict: Option<bool>,
+    /// While a snapshot is loaded, answer reads with misses and take writes, instead of refusing both
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = SNAPSHOTS)]
+    pub serve_while_loading: Option<bool>,
     /// Join or found a cluster: address for gossip (UDP) and links (TCP) [default: standalone]
     #[arg(long, value_name = "ADDR:PORT", help_heading = CLUSTER)]
     #[serde(deserialize_with = "text")]

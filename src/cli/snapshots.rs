@@ -17,6 +17,11 @@ use super::settings::{Settings, take_given};
 /// The settings of snapshots, if they are taken.
 pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, CliError> {
     let Some(directory) = &settings.snapshot_dir else {
+        if settings.serve_while_loading == Some(true) {
+            return Err(CliError(
+                "--serve-while-loading has no effect alone: give --snapshot-dir too".into(),
+            ));
+        }
         let given = [
             ("every", settings.snapshot_every.is_some()),
             ("keep", settings.snapshot_keep.is_some()),
@@ -36,6 +41,7 @@ pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, Cli
         schedule: settings.snapshot_every.clone().unwrap_or_default(),
         age_max: settings.snapshot_max_age.map(|age| age.0),
         is_strict: settings.snapshot_strict.unwrap_or(false),
+        serves_while_loading: settings.serve_while_loading.unwrap_or(false),
         ..SnapshotConfig::new(directory.clone())
     };
     take_given! { settings => config:

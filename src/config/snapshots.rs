@@ -30,6 +30,8 @@ pub struct SnapshotConfig {
     pub age_max: Option<Duration>,
     /// The node does not start if the newest one is faulty, too old or too large.
     pub is_strict: bool,
+    /// While one is loaded, its items are misses, and clients may write. Otherwise they get errors.
+    pub serves_while_loading: bool,
 }
 
 /// Pairs of a time and a number of changes. A snapshot is due when both of any pair have gone by since the last one.
@@ -81,6 +83,7 @@ impl SnapshotConfig {
             compression: SnapshotCompression::None,
             age_max: None,
             is_strict: false,
+            serves_while_loading: false,
         }
     }
 
@@ -92,6 +95,9 @@ impl SnapshotConfig {
         })?;
         require(self.schedule.0.iter().all(|(time, _)| time.as_secs() >= 1), || {
             "--snapshot-every is too short: use at least 1s".into()
+        })?;
+        require(!(is_in_cluster && self.serves_while_loading), || {
+            "a node of a cluster cannot use --serve-while-loading: leave it out, the others serve meanwhile".into()
         })?;
         require(self.bytes_per_second >= RATE_MIN, || {
             format!("--snapshot-rate is too low: use at least {}", Size(RATE_MIN))
@@ -106,7 +112,7 @@ impl SnapshotConfig {
         });
         let age = self.age_max.map(|age| format!(", none older than {} s loaded", age.as_secs()));
         format!(
-            "{} in {}, at shutdown{}, {} a second, compression {}{}{}",
+            "{} in {}, at shutdown{}, {} a second, compression {}{}{}{}",
             self.keep,
             self.directory.display(),
             every.collect::<String>(),
@@ -114,6 +120,7 @@ impl SnapshotConfig {
             self.compression.name(),
             age.unwrap_or_default(),
             if self.is_strict { ", strict" } else { "" },
+            if self.serves_while_loading { ", misses while loading" } else { "" },
         )
     }
 }

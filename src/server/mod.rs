@@ -204,7 +204,9 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
         .map_err(ServerError::Control)?;
     let listening = signals.deliver_to(node.clone()).map_err(ServerError::Signals)?;
     let keeping = keeper.map_or(Ok(None), |keeper| keeper.start(node.clone(), hash_seed));
-    if keeping.is_ok() && !node.is_stopping() {
+    if keeping.is_err() {
+        node.stop();
+    } else if !node.is_stopping() {
         announce(&node);
     }
     for handle in handles {
@@ -374,7 +376,7 @@ fn run_core(
     };
     let _ = started.send((core, Ok(())));
     drop(started);
-    if snapshots.as_ref().is_none_or(|it| it.load(&mut engine, &node, &mut prefaulter)) {
+    if snapshots.as_mut().is_none_or(|it| it.load(&mut engine, &node, &mut prefaulter)) {
         let parts = WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter };
         let mut engine = Worker::new(parts).run(&mut snapshots);
         snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));

@@ -1,6 +1,7 @@
 //! How anybody in a node asks for a snapshot and learns what has become of it, without waiting for the disk: the
 //! lock is held only to read or change a few numbers.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Condvar, Mutex, MutexGuard};
 
 use crate::stats::persistence::SnapshotStatus;
@@ -11,6 +12,8 @@ pub(super) struct SharedSnapshots {
     state: Mutex<State>,
     /// Wakes the keeper.
     pub(super) wanted: Condvar,
+    /// Clients have written too many keys to go on while a snapshot is loaded.
+    pub(super) is_overrun: AtomicBool,
 }
 
 /// What the keeper changes as it goes.

@@ -73,10 +73,13 @@ impl Keeper {
         if node.is_stopping() {
             return Ok(None);
         }
+        let (waiting, all_serve) = mpsc::channel();
+        self.order_all(&node, || Order::Serve(waiting.clone()));
+        drop(waiting);
+        let _ = all_serve.recv();
         shared(&node).state().status.loading_percent = None;
         let thread = std::thread::Builder::new().name("snapshots".into()).spawn(move || {
             prefault::use_batch_scheduling();
-            self.order_all(&node, || Order::Serve);
             self.keep(&node)
         });
         thread.map(Some).map_err(|error| format!("cannot start the thread for snapshots: {error}"))

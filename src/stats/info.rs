@@ -151,14 +151,29 @@ impl std::fmt::Display for Human {
 }
 
 fn persistence(snapshot: &Snapshot<'_>, text: &mut String) {
+    let loading = snapshot.persistence.and_then(|status| status.loading_percent);
     let saved = snapshot.persistence.map_or(0, |status| status.changes_saved);
     lines! { text:
-        loading = 0,
+        loading = u8::from(loading.is_some()),
         async_loading = 0,
         rdb_changes_since_last_save = snapshot.sum(|core| core.changes).saturating_sub(saved),
     }
     let Some(status) = snapshot.persistence else { return };
     let started = snapshot.now.before(snapshot.process.uptime);
+    if let Some(percent) = loading {
+        let (read, all) = status.loading_bytes;
+        let elapsed = snapshot.process.uptime.as_secs_f64();
+        lines! { text:
+            loading_start_time = started.as_secs(),
+            loading_total_bytes = all,
+            loading_loaded_bytes = read,
+            loading_loaded_perc = format!("{percent}.00"),
+            loading_eta_seconds = match read {
+                0 => 1,
+                _ => (elapsed * all.saturating_sub(read) as f64 / read as f64) as u64,
+            },
+        }
+    }
     let seconds = |time: Option<Duration>| time.map_or(-1, |time| time.as_secs() as i64);
     lines! { text:
         rdb_bgsave_in_progress = u8::from(status.saving_since.is_some()),

@@ -9,6 +9,8 @@ use ringlane_types::time::Instant;
 pub struct SnapshotStatus {
     /// While one is loaded: how much of it has been read.
     pub loading_percent: Option<u8>,
+    /// The same in bytes, and how many it has.
+    pub loading_bytes: (u64, u64),
     /// What the start has found in the one that it loaded.
     pub loaded: LoadTally,
     /// While one is written: since when.

@@ -11,34 +11,34 @@ use super::live::{self, Client, Server, http, resp};
 use super::scratch;
 use ringlane::server::users_file::hash_password;
 
-fn text(path: &Path) -> &str {
+pub(super) fn text(path: &Path) -> &str {
     path.to_str().expect("a path of the tests")
 }
 
 /// A node that keeps its snapshots below `directory`, and its log beside them.
-fn start(directory: &Path, flags: &[&str]) -> Server {
+pub(super) fn start(directory: &Path, flags: &[&str]) -> Server {
     let snapshots = directory.join("snapshots");
     let flags = [&["-m", "64", "-t", "1", "--snapshot-dir", text(&snapshots)], flags].concat();
     let log = || Stdio::from(fs::File::create(directory.join("log")).expect("it is writable"));
     Server::start_by(&[], &flags, log)
 }
 
-fn stop(server: Server) {
+pub(super) fn stop(server: Server) {
     server.signal("TERM");
     assert_eq!(server.ended().code(), Some(0));
 }
 
 /// Two, where the machine has them.
-fn several_cores() -> &'static str {
+pub(super) fn several_cores() -> &'static str {
     if std::thread::available_parallelism().is_ok_and(|count| count.get() > 1) { "2" } else { "1" }
 }
 
-fn generation(directory: &Path, number: u32) -> PathBuf {
+pub(super) fn generation(directory: &Path, number: u32) -> PathBuf {
     directory.join(format!("snapshots/snapshot-{number:010}"))
 }
 
 /// The answer to a command of Redis: its line, or the string that follows that.
-fn redis(client: &mut Client, command: &str) -> String {
+pub(super) fn redis(client: &mut Client, command: &str) -> String {
     client.send(&resp::command(&command.split(' ').collect::<Vec<_>>()));
     let line = client.line();
     match line.strip_prefix('$').and_then(|bytes| bytes.parse::<usize>().ok()) {
@@ -48,18 +48,18 @@ fn redis(client: &mut Client, command: &str) -> String {
 }
 
 #[track_caller]
-fn converse(server: &Server, exchanges: &[(&str, &str)]) {
+pub(super) fn converse(server: &Server, exchanges: &[(&str, &str)]) {
     let mut client = server.connect();
     for (command, answer) in exchanges {
         assert_eq!(redis(&mut client, command), *answer, "{command}");
     }
 }
 
-fn value(number: usize, bytes: usize) -> Vec<u8> {
+pub(super) fn value(number: usize, bytes: usize) -> Vec<u8> {
     number.to_le_bytes().into_iter().cycle().take(bytes).collect()
 }
 
-fn fill(server: &Server, keys: std::ops::Range<usize>, bytes: usize) {
+pub(super) fn fill(server: &Server, keys: std::ops::Range<usize>, bytes: usize) {
     let mut client = server.connect();
     for number in keys {
         let line = format!("set key{number} 0 0 {bytes} noreply\r\n");
@@ -69,7 +69,7 @@ fn fill(server: &Server, keys: std::ops::Range<usize>, bytes: usize) {
 }
 
 /// The exit code of the binary, and all that it has printed.
-fn run(arguments: &[&str]) -> (Option<i32>, String) {
+pub(super) fn run(arguments: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(live::binary()).args(arguments).output().expect("it is built");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
 }
@@ -291,7 +291,7 @@ fn a_delayed_flush_takes_place_although_the_node_restarts() {
 }
 
 /// A field of `INFO persistence`.
-fn persistence(server: &Server, name: &str) -> u64 {
+pub(super) fn persistence(server: &Server, name: &str) -> u64 {
     let info = redis(&mut server.connect(), "INFO persistence");
     let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in {info}"))

@@ -54,6 +54,29 @@ impl Server {
 
     /// The same by a command that executes it, and with its log somewhere.
     pub fn start_by(prefix: &[&str], flags: &[&str], log: impl Fn() -> Stdio) -> Self {
+        let server = Self::start_unloaded(prefix, flags, log);
+        if flags.iter().any(|flag| flag.ends_with("-dir")) {
+            server.await_loading();
+            server.wait_for("the probe to be gone", |s| s.stat("curr_connections") == 1);
+        }
+        server
+    }
+
+    /// Waits until it has loaded what an earlier process has left.
+    pub fn await_loading(&self) {
+        self.wait_for("the end of loading", |server| {
+            let mut client = server.connect();
+            client.send(&resp::command(&["INFO", "persistence"]));
+            let bytes = client.line().strip_prefix('$').and_then(|bytes| bytes.parse().ok());
+            // Who has not logged in is not told.
+            bytes.is_none_or(|bytes| {
+                !String::from_utf8_lossy(&client.take(bytes)).contains("\nloading:1")
+            })
+        });
+    }
+
+    /// Like [`Server::start_by`], but it may still be loading.
+    pub fn start_unloaded(prefix: &[&str], flags: &[&str], log: impl Fn() -> Stdio) -> Self {
         // Between the look-up of a free port and its use another process may take it.
         for _ in 0..5 {
             if let Some(server) = Self::try_start(prefix, flags, free_port(), log()) {

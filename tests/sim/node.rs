@@ -60,6 +60,7 @@ impl Answer {
             Response::QuorumNotReached { .. }
             | Response::Uncertain
             | Response::Busy
+            | Response::Loading
             | Response::Forbidden => Answer::Unclear,
             Response::OverAllowance { value_bytes, request } => {
                 Answer::Over(*value_bytes, request.to_vec())

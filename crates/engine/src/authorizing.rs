@@ -69,6 +69,22 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
+        if self.service != crate::Service::Full {
+            self.refuse_while_loading(session, (batch, beyond), now, out, outbox);
+        }
+        self.authorize_rights(session, (batch, beyond), now, out, outbox);
+    }
+
+    /// Leaves in them only what the user may do.
+    #[inline]
+    pub(crate) fn authorize_rights<'b>(
+        &mut self,
+        session: &mut Session,
+        (batch, beyond): (&mut Batch<'b>, &mut Option<Step<'b>>),
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
         // Also of one that has logged out by the step behind this batch.
         let Some(user) = &session.user else { return };
         let is_command = !matches!(beyond, None | Some(Step::Incomplete));
@@ -84,7 +100,7 @@ impl Engine {
         for mut asked in batch.drain(..) {
             if let Err(denial) = self.check(user.rights(), &mut asked.request, &asked.reply) {
                 self.denials.note(&user, &asked.reply, denial);
-                self.forbid(session, &asked.reply, now, out);
+                self.refuse_request(session, (&asked.reply, Response::Forbidden), now, out);
             } else if self.has_locks() || self.cluster_part.is_none() {
                 self.execute_among_locks(&mut Batch::from_iter([asked]), session, now, out, outbox);
             } else {
@@ -95,7 +111,7 @@ impl Engine {
         let Some(denial) = last else { return };
         let (consumed, reply, skip) = match beyond.take() {
             Some(Step::StoreHeader { consumed, reply, value_bytes, trailer_bytes, .. }) => {
-                self.forbid(session, &reply, now, out);
+                self.refuse_request(session, (&reply, Response::Forbidden), now, out);
                 (consumed, reply, u64::from(value_bytes) + u64::from(trailer_bytes))
             }
             Some(
@@ -116,15 +132,15 @@ impl Engine {
     }
 
     /// Answers a request on a key, which may be a part of a command on several.
-    fn forbid(
+    pub(crate) fn refuse_request(
         &mut self,
         session: &mut Session,
-        reply: &Reply<'_>,
+        (reply, refusal): (&Reply<'_>, Response<'_>),
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
         self.commands.call(&reply.form);
-        let (sequence, refusal) = (session.pipeline.reserve(reply), Response::Forbidden);
+        let sequence = session.pipeline.reserve(reply);
         let failure = session.pipeline.complete(sequence, Completion::Response(&refusal), now, out);
         self.commands.end(failure);
     }

@@ -48,6 +48,7 @@ mod config;
 mod defer;
 mod finishing;
 mod function;
+mod loading;
 mod login;
 mod monitor;
 mod output;
@@ -71,6 +72,7 @@ pub use cluster::CensusAsker;
 pub use config::EngineConfig;
 pub use defer::Awaited;
 pub use finishing::Finishing;
+pub use loading::Service;
 pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 pub use output::BoundedOutput;
 pub use perform::Outcome;
@@ -254,6 +256,7 @@ pub struct Engine {
     /// Requests that users had no right to, for the caller to take.
     pub denials: Denials,
     checks_rights: bool,
+    service: Service,
     config: EngineConfig,
     transactions: Transactions,
     /// Requests are not performed as they are.
@@ -280,6 +283,7 @@ impl Engine {
             room_budget: u32::MAX,
             denials: Denials::default(),
             checks_rights: false,
+            service: Service::Full,
             transactions: Transactions::new(&config.hash_secret),
             has_adjustments: config.default_ttl.is_some(),
             config,

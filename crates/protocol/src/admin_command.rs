@@ -293,6 +293,8 @@ pub enum AdminAnswer {
     LoginRefused,
     /// The user lacks a right.
     Forbidden(Denial),
+    /// The node is loading its items.
+    Loading,
     /// Statistics or log streams of that name do not exist.
     Unknown,
     /// `stats detail` with an unknown argument.

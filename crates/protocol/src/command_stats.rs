@@ -28,12 +28,13 @@ const REDIS: usize = 3;
 const HTTP: usize = 4;
 
 /// The codes with which errors begin: Redis', then memcached's. The last one stands for any other.
-pub const ERROR_CODES: [&str; 13] = [
+pub const ERROR_CODES: [&str; 14] = [
     "ERR",
     "NOAUTH",
     "NOPERM",
     "NOPROTO",
     "NOREPLICAS",
+    "LOADING",
     "OOM",
     "TRYAGAIN",
     "WRONGPASS",
@@ -397,6 +398,7 @@ impl Failure {
             | Response::QuorumNotReached { .. }
             | Response::Uncertain
             | Response::Forbidden
+            | Response::Loading
             | Response::Busy => Self::known(form, response),
             Response::Miss => {
                 let (protocol, code) = place(form);
@@ -427,6 +429,7 @@ impl Failure {
             (REDIS, Response::QuorumNotReached { .. }) => b"NOREPLICAS",
             (REDIS, Response::Forbidden) => b"NOPERM",
             (REDIS, Response::Busy) => b"TRYAGAIN",
+            (REDIS, Response::Loading) => b"LOADING",
             (REDIS, Response::WrongType) => b"WRONGTYPE",
             (REDIS, _) => b"ERR",
             (_, Response::NonNumeric | Response::WrongType | Response::Forbidden) => {

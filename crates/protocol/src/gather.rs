@@ -21,6 +21,7 @@ pub(crate) enum Failure {
     Uncertain,
     Busy,
     Forbidden,
+    Loading,
 }
 
 /// What a part adds to the answer of its command: the number of keys for which something was found or
@@ -45,6 +46,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         }
         Response::Uncertain => Failure::Uncertain,
         Response::Busy => Failure::Busy,
+        Response::Loading => Failure::Loading,
         Response::Forbidden => Failure::Forbidden,
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Data(mut data) => match data.next() {

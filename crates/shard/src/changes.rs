@@ -329,9 +329,15 @@ impl Shard {
         }
     }
 
+    /// Notes that any record may have changed.
+    pub(super) fn note_unknown_changes(&mut self) {
+        self.feed.iter_mut().for_each(|feed| feed.is_incomplete = true);
+    }
+
     /// Notes a flush.
     pub(super) fn note_flush(&mut self, databases: Databases, version: Option<u64>) {
         self.saving.iter_mut().for_each(|saving| saving.note_flush(databases));
+        self.hiding.iter_mut().for_each(|hiding| hiding.note_flush(databases));
         if let Some(feed) = &mut self.feed {
             feed.noted.push(Noted::Flush { databases, version });
         }

@@ -32,6 +32,7 @@ mod eviction;
 mod flush;
 mod function;
 mod get;
+mod hiding;
 mod index;
 mod invariants;
 mod item;
@@ -174,6 +175,8 @@ pub struct Shard {
     evicted: Option<Box<evicted::Evicted>>,
     /// The snapshot that is being taken.
     saving: Option<Box<saving::Saving>>,
+    /// What clients have written, while the shard both loads and serves.
+    hiding: Option<Box<hiding::Hiding>>,
     /// Whether it or the feed has to hear of removals.
     is_watched: bool,
     /// What functions write.
@@ -247,6 +250,7 @@ impl Shard {
             feed: None,
             evicted: None,
             saving: None,
+            hiding: None,
             is_watched: false,
             scratch: Scratch::default(),
             default_ttl: None,
@@ -275,8 +279,8 @@ impl Shard {
     /// Executes one operation at `now`, which never goes back.
     #[inline]
     pub fn execute(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        if self.has_work {
-            self.prepare(request, now);
+        if self.has_work && self.prepare(request, now) {
+            return self.miss_concealed(request, now);
         }
         match &request.operation {
             Operation::Get(get) => self.get(request, get, now),
@@ -324,14 +328,18 @@ impl Shard {
         self.class_counters.iter_mut().for_each(ClassCounters::reset);
     }
 
-    /// Does the work that must precede `request`.
+    /// Does the work that must precede `request`. True if it must not find its item.
     #[cold]
     #[inline(never)]
-    fn prepare(&mut self, request: &Request<'_>, now: Instant) {
+    fn prepare(&mut self, request: &Request<'_>, now: Instant) -> bool {
         self.run_deferred_free();
+        if self.conceals(request) {
+            return true;
+        }
         self.note_request(request, now);
         // While changes are followed, each request may have some.
-        self.has_work = self.feed.is_some();
+        self.has_work = self.feed.is_some() || self.hiding.is_some();
+        false
     }
 
     /// Frees the item that the last answer may have referred to.

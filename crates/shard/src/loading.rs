@@ -1,15 +1,17 @@
-//! The records of a snapshot as a shard's items, before it serves anybody.
+//! The records of a snapshot as a shard's items, before anybody sees them.
 //!
 //! Parts are added by the operations that clients use, so all limits hold as they do for them. If a part finds no
 //! room, the whole item goes: the parts that follow then find nothing to be added to.
 
 use super::Shard;
+use super::counters::Counters;
 use super::item::{self, BINARY_KEY, EXTENSIONS, Head};
 use super::store::{Content, Put};
-use ringlane_snapshot::{SavedItem, SavedRecord, saved_elements};
+use ringlane_snapshot::{SavedItem, SavedRecord, SavedRecords, saved_elements};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::data::DataWriter;
+use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Get, Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::Instant;
 
@@ -17,6 +19,9 @@ use ringlane_types::time::Instant;
 const IDLE_SECONDS_MAX: u32 = 180 * 86_400;
 /// CAS tokens that a process has room for in each millisecond before it.
 const VERSIONS_PER_MILLISECOND: u64 = 1 << 20;
+
+/// Records whose places in the index are fetched together.
+const PREFETCHED: usize = 16;
 
 /// What has become of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,9 +35,45 @@ pub enum LoadOutcome {
 }
 
 impl Shard {
+    /// Loads a batch of sound records, but for those that clients have made obsolete, and shows what has become of
+    /// each. Who follows the shard's changes hears nothing of them, and only evictions are counted.
+    pub fn load_records(&mut self, batch: &[u8], now: Instant, mut show: impl FnMut(LoadOutcome)) {
+        self.run_deferred_free();
+        self.settle_changes();
+        let (changes, counters) = (self.change_count(), self.counters.clone());
+        let (feed, hiding) = (self.feed.take(), self.hiding.take());
+        let mut records = SavedRecords::new(batch).map(|it| it.expect("its reader has written it"));
+        let mut group = Vec::with_capacity(PREFETCHED);
+        loop {
+            group.extend(records.by_ref().take(PREFETCHED).map(|it| (self.hash_key(it.key), it)));
+            if group.is_empty() {
+                break;
+            }
+            group.iter().for_each(|(hash, _)| self.prefetch_bucket(*hash));
+            for (hash, record) in group.drain(..) {
+                if hiding.as_ref().is_none_or(|hiding| !hiding.bars(hash)) {
+                    show(self.load_hashed(&record, hash, now));
+                }
+            }
+        }
+        self.maintain(now, 1024);
+        (self.feed, self.hiding, self.has_work) = (feed, hiding, true);
+        self.counters = Counters { evictions: self.counters.evictions, ..counters };
+        self.set_change_count(changes);
+    }
+
     /// Loads a record. Those of one key come in the order of their file.
     pub fn load_record(&mut self, record: &SavedRecord<'_>, now: Instant) -> LoadOutcome {
-        let (key, hash) = (record.key.bytes, self.hash_key(record.key));
+        self.load_hashed(record, self.hash_key(record.key), now)
+    }
+
+    fn load_hashed(
+        &mut self,
+        record: &SavedRecord<'_>,
+        hash: KeyHash,
+        now: Instant,
+    ) -> LoadOutcome {
+        let key = record.key.bytes;
         let request = Request { key, hash, operation: Operation::Get(Get::default()) };
         let Some(saved) = &record.item else {
             self.remove_record(key, hash);
@@ -54,25 +95,33 @@ impl Shard {
         outcome
     }
 
-    /// Drops all that was loaded.
+    /// Drops all that was loaded. What clients have written meanwhile goes with it, as if it were evicted.
     pub fn forget_loaded(&mut self) {
         self.run_deferred_free();
         self.clear();
+        self.note_unknown_changes();
         self.reset_counters();
         self.set_change_count(0);
     }
 
     /// Ends the loading of a snapshot whose CAS tokens are below `next_version`. Returns how many items were evicted
     /// meanwhile.
-    ///
-    /// Clients may hold tokens that were given after the snapshot, so new ones follow from the time.
     pub fn end_loading(&mut self, next_version: u64, now: Instant) -> u64 {
+        self.raise_versions(next_version, now);
+        let evicted = self.counters.evictions;
+        if self.hiding.is_none() {
+            self.reset_counters();
+            self.set_change_count(0);
+        }
+        evicted
+    }
+
+    /// Clients may hold tokens that were given after the snapshot, so new ones follow from the time.
+    pub(super) fn raise_versions(&mut self, next_version: u64, now: Instant) {
+        let changes = self.change_count();
         let least = next_version.max(now.as_millis() * VERSIONS_PER_MILLISECOND);
         self.next_cas += least.saturating_sub(self.next_cas).next_multiple_of(self.cas_step);
-        let evicted = self.counters.evictions;
-        self.reset_counters();
-        self.set_change_count(0);
-        evicted
+        self.set_change_count(changes);
     }
 
     /// Stores or adds the content of a record, and gives the item what it had. `None` without room.

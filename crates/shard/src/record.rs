@@ -170,7 +170,7 @@ impl Shard {
         self.drop_record(key, hash);
     }
 
-    fn drop_record(&mut self, key: &[u8], hash: KeyHash) {
+    pub(super) fn drop_record(&mut self, key: &[u8], hash: KeyHash) {
         if let Some((entry, head)) = self.find_any(key, hash) {
             self.index.remove(self.slab.memory_mut(), hash, entry);
             self.release(&head, RemovalReason::Removed);

@@ -189,6 +189,7 @@ impl Shard {
         refusal: StageRefusal,
         now: Instant,
     ) -> Response<'_> {
+        self.conceals(request);
         self.note_request(request, now);
         match request.operation {
             Operation::Store(store) => {

@@ -124,6 +124,7 @@ impl Answer {
             Response::QuorumNotReached { .. }
             | Response::Uncertain
             | Response::Busy
+            | Response::Loading
             | Response::Forbidden => {
                 unreachable!("a shard knows of no other replicas")
             }

@@ -396,6 +396,8 @@ pub enum Response<'s> {
     Busy,
     /// Any operation: the client's user may not ask for it. It has not been executed.
     Forbidden,
+    /// Any operation: the node is loading its items. It has not been executed.
+    Loading,
 }
 
 impl Response<'_> {

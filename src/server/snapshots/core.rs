@@ -1,16 +1,17 @@
-//! A core's part in snapshots: it turns batches of records into items before it serves, and items into batches,
-//! a slice in each turn, as far as the keeper has room for them. While it serves it waits for nothing.
+//! A core's part in snapshots: it turns items into batches of records, a slice in each turn, as far as the keeper
+//! has room for them. While it serves it waits for nothing. The other direction is in `loading`.
 
 use std::mem;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use crate::server::node::Node;
-use crate::server::prefault::Prefaulter;
 use crate::stats::persistence::LoadTally;
-use ringlane_engine::Engine;
-use ringlane_shard::LoadOutcome;
-use ringlane_snapshot::{CoreSummary, SavedRecords};
+use loading::Load;
+use ringlane_engine::{Engine, Service};
+use ringlane_snapshot::CoreSummary;
 use ringlane_types::time::Instant;
+
+mod loading;
 
 /// Length from which on a batch is handed over.
 const BATCH_BYTES: usize = 256 << 10;
@@ -25,8 +26,8 @@ pub(super) enum Order {
     Load(Receiver<Vec<u8>>, Sender<LoadTally>, Box<LoadTerms>),
     /// Drop what was loaded.
     Forget,
-    /// Begin to serve.
-    Serve,
+    /// Begin to serve, and then drop this.
+    Serve(Sender<()>),
     /// Begin a snapshot.
     Save(Sender<Handover>),
     /// This batch has been written, and can be filled again.
@@ -65,6 +66,7 @@ pub(in crate::server) struct CoreSnapshots {
     orders: Receiver<Order>,
     /// Dropped when the core has stopped serving.
     serves: Option<Sender<()>>,
+    load: Option<Load>,
     save: Option<Save>,
 }
 
@@ -83,41 +85,15 @@ impl CoreSnapshots {
     /// A core's end, and the way of its orders.
     pub(super) fn new(serves: Sender<()>) -> (Sender<Order>, Self) {
         let (sender, orders) = mpsc::channel();
-        (sender, Self { orders, serves: Some(serves), save: None })
-    }
-
-    /// Loads what the keeper sends. False if the core is not to serve.
-    pub(in crate::server) fn load(
-        &self,
-        engine: &mut Engine,
-        node: &Node,
-        prefaulter: &mut Prefaulter,
-    ) -> bool {
-        for order in &self.orders {
-            match order {
-                Order::Load(batches, report, terms) => {
-                    let mut tally = LoadTally::default();
-                    for batch in batches {
-                        let now = node.clock.now();
-                        load_batch(engine, &batch, &mut tally, now);
-                        prefaulter.note_used(engine.shard.touched_bytes(), now);
-                    }
-                    tally.evicted = engine.shard.end_loading(terms.next_version, terms.chosen);
-                    tally.items = engine.shard.record_count();
-                    engine.load_flushes(&terms.first_core, terms.chosen);
-                    let _ = report.send(tally);
-                }
-                Order::Forget => engine.forget_loaded(),
-                Order::Serve => return true,
-                _ => unreachable!("nothing is saved before the node serves"),
-            }
-        }
-        false
+        (sender, Self { orders, serves: Some(serves), load: None, save: None })
     }
 
     /// Obeys the orders that have come. True if a snapshot is under way.
     pub(in crate::server) fn take_orders(&mut self, engine: &mut Engine, now: Instant) -> bool {
-        while let Ok(order) = self.orders.try_recv() {
+        // Those that follow a load wait for its end.
+        while self.load.is_none()
+            && let Ok(order) = self.orders.try_recv()
+        {
             self.obey(order, engine, now);
         }
         self.save.is_some()
@@ -125,9 +101,11 @@ impl CoreSnapshots {
 
     /// Takes part in the last snapshot, when the core has stopped serving.
     pub(in crate::server) fn finish(mut self, engine: &mut Engine, node: &Node) {
-        self.serves = None;
+        // A load is given up: the keeper sees that the node stops, and saves nothing.
+        (self.serves, self.load) = (None, None);
         while let Ok(order) = self.orders.recv() {
             self.obey(order, engine, node.clock.now());
+            self.load = None;
             while self.advance(engine, node.clock.now()) {}
         }
     }
@@ -155,7 +133,14 @@ impl CoreSnapshots {
                 }
             }
             Order::Abandon => self.abandon(engine),
-            Order::Load(..) | Order::Forget | Order::Serve => unreachable!("it serves already"),
+            Order::Load(batches, report, terms) => {
+                self.load = Some(Load { batches, report, terms, tally: LoadTally::default() });
+            }
+            Order::Forget => engine.forget_loaded(),
+            Order::Serve(_waiting) => {
+                engine.shard.show_loaded();
+                engine.set_service(Service::Full);
+            }
         }
     }
 
@@ -202,15 +187,4 @@ pub(super) fn emptied(mut batch: Vec<u8>) -> Vec<u8> {
     batch.clear();
     batch.shrink_to(2 * BATCH_BYTES);
     batch
-}
-
-fn load_batch(engine: &mut Engine, batch: &[u8], tally: &mut LoadTally, now: Instant) {
-    for record in SavedRecords::new(batch) {
-        match engine.shard.load_record(&record.expect("its reader has written it"), now) {
-            LoadOutcome::Done => {}
-            LoadOutcome::Expired => tally.expired += 1,
-            LoadOutcome::NoRoom => tally.left_out += 1,
-        }
-    }
-    engine.shard.maintain(now, 1024);
 }

@@ -1,6 +1,6 @@
 //! The keeper loads a snapshot: some threads read its files and send each record to the core that owns its key now.
 //!
-//! Files are checked while they are loaded, since nobody is served before the end. If one is faulty, the cores drop
+//! Files are checked while they are loaded, since nothing of them is served before the end. If one is faulty, the cores drop
 //! all that they have got, and the snapshot before it is tried.
 
 use std::mem;
@@ -151,8 +151,11 @@ impl Keeper {
 impl Reading<'_> {
     fn tell_progress(&self, logged: &mut Instant) {
         let all = self.manifest.total(|file| file.bytes).max(1);
-        let percent = (self.bytes_read.load(Relaxed) * 100 / all).min(100) as u8;
-        shared(self.node).state().status.loading_percent = Some(percent);
+        let read = self.bytes_read.load(Relaxed);
+        let percent = (read * 100 / all).min(100) as u8;
+        let mut state = shared(self.node).state();
+        (state.status.loading_percent, state.status.loading_bytes) = (Some(percent), (read, all));
+        drop(state);
         if logged.elapsed() >= LOG_EVERY {
             log::info!(kind = "snapshot"; "loading {}: {percent} %", self.generation.path.display());
             *logged = Instant::now();

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::Worker;
 use crate::server::snapshots::CoreSnapshots;
+use ringlane_engine::Service;
 
 impl Worker {
     /// Tells the keeper how much has changed, which may make a snapshot due.
@@ -12,15 +13,20 @@ impl Worker {
         self.core.node.cores[self.doorbell].changes.store(changes, Ordering::Relaxed);
     }
 
-    /// Does a turn's share of a snapshot, if one is under way. True if there is more to do at once.
+    /// Does a turn's share of a snapshot, if one is being saved or loaded. True if there is more to do at once.
     ///
     /// It comes after the turn, which may have taken the doorbell's ring for an order.
     pub(super) fn save(&mut self, snapshots: &mut CoreSnapshots) -> bool {
-        if !snapshots.take_orders(&mut self.core.engine, self.core.now) {
+        let saves = snapshots.take_orders(&mut self.core.engine, self.core.now);
+        if !saves && self.core.engine.service() == Service::Full {
             return false;
         }
         // The answers of the turn do not wait for it.
         self.submit();
-        snapshots.advance(&mut self.core.engine, self.core.now)
+        let core = &mut self.core;
+        match saves {
+            true => snapshots.advance(&mut core.engine, core.now),
+            false => snapshots.load_in_turn(&mut core.engine, &core.node, core.now),
+        }
     }
 }

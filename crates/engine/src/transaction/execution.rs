@@ -236,6 +236,9 @@ impl Engine {
                 out.bytes(text);
             }
         };
+        if self.service == crate::Service::Refusals {
+            return refuse(crate::loading::LOADING);
+        }
         let planned_bytes = PLANNED_TIMES * commands.len();
         if planned_bytes > ROOM_BYTES && !outbox.admits(planned_bytes) {
             return refuse(b"-OOM connection memory is used up: nothing was performed\r\n");

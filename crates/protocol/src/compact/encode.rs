@@ -156,6 +156,7 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
             (Status::Unavailable, explained(b"the node that keeps the key went away"))
         }
         Response::Forbidden => (Status::NotAllowed, explained(b"permission denied")),
+        Response::Loading => (Status::Unavailable, explained(b"loading")),
         Response::Busy => {
             (Status::Unavailable, explained(b"too much waits for other nodes, not performed"))
         }
@@ -185,7 +186,7 @@ pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut 
         Some(Failure::OutOfMemory) => Status::OutOfMemory,
         Some(Failure::QuorumNotReached { .. }) => Status::QuorumNotReached,
         Some(Failure::Forbidden) => Status::NotAllowed,
-        Some(Failure::Uncertain | Failure::Busy) => Status::Unavailable,
+        Some(Failure::Uncertain | Failure::Busy | Failure::Loading) => Status::Unavailable,
     };
     let count = gathered.count.to_le_bytes();
     if !is_silent(form, status) {
@@ -203,6 +204,7 @@ pub fn encode_admin(form: CompactForm, answer: AdminAnswer, out: &mut impl Outpu
             (Status::NotAllowed, "listing keys is switched off")
         }
         AdminAnswer::Forbidden(_) => (Status::NotAllowed, "permission denied"),
+        AdminAnswer::Loading => (Status::Unavailable, "loading"),
         AdminAnswer::LoginRefused => (Status::Unauthenticated, "wrong user or password"),
         AdminAnswer::Unknown => (Status::Invalid, "no such statistics"),
         // Only text commands have other outcomes.

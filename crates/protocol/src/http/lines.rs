@@ -40,6 +40,7 @@ pub(super) fn refusal(response: &Response<'_>) -> Refusal {
         Response::Uncertain => {
             ("504 Gateway Timeout", "outcome unknown: the node that keeps the key went away")
         }
+        Response::Loading => (UNAVAILABLE, "loading"),
         Response::Forbidden => return FORBIDDEN,
         _ => unreachable!("no request of this protocol is answered so"),
     };

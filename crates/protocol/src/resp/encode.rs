@@ -14,6 +14,8 @@ const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemo
 const TOO_LARGE: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 const UNCERTAIN: &str = "ERR outcome unknown: the node that keeps the key went away";
 const FORBIDDEN: &str = "NOPERM this user has no permissions for the command or its key";
+/// In Redis' own words, by which some clients know it.
+const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 const BUSY: &str = "TRYAGAIN too much waits for other nodes, not performed";
 
 pub(super) const WRONG_PASSWORD: &str =
@@ -109,6 +111,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
         Response::Uncertain => error(UNCERTAIN, out),
         Response::Forbidden => error(FORBIDDEN, out),
         Response::Busy => error(BUSY, out),
+        Response::Loading => error(LOADING, out),
         Response::Data(data) => encode_data(form, &data, out),
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
     }
@@ -244,6 +247,7 @@ pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut imp
         Some(Failure::Uncertain) => error(UNCERTAIN, out),
         Some(Failure::Forbidden) => error(FORBIDDEN, out),
         Some(Failure::Busy) => error(BUSY, out),
+        Some(Failure::Loading) => error(LOADING, out),
         Some(Failure::NotStored | Failure::Exists | Failure::NonNumeric | Failure::NotCreated) => {
             unreachable!("its parts have no conditions")
         }
@@ -263,6 +267,7 @@ pub fn encode_admin(answer: AdminAnswer, out: &mut impl Output) {
         AdminAnswer::Forbidden(denial) => {
             error(&format!("NOPERM this user has no permissions for the {}", denial.name()), out);
         }
+        AdminAnswer::Loading => error(LOADING, out),
         AdminAnswer::LoginRefused => error(WRONG_PASSWORD, out),
         AdminAnswer::FlushNotAllowed => error("NOPERM flushing is switched off", out),
         AdminAnswer::CacheDumpNotAllowed => error("NOPERM listing keys is switched off", out),

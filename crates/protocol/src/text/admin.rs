@@ -270,6 +270,7 @@ const fn node_line(answer: AdminAnswer) -> &'static [u8] {
         AdminAnswer::StatsReset => b"RESET\r\n",
         AdminAnswer::LoggedIn => b"STORED\r\n",
         AdminAnswer::Forbidden(_) => super::encode::FORBIDDEN,
+        AdminAnswer::Loading => super::encode::LOADING,
         AdminAnswer::LoginRefused => b"CLIENT_ERROR authentication failure\r\n",
         AdminAnswer::Unknown => b"ERROR\r\n",
         AdminAnswer::DetailUsage => b"CLIENT_ERROR usage: stats detail on|off|dump\r\n",

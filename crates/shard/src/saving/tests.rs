@@ -284,6 +284,53 @@ fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
 }
 
 #[test]
+fn while_it_loads_a_shard_shows_only_what_clients_wrote_and_that_stays() {
+    let mut old = shard(8, Eviction::Lru, 14);
+    let keys: Vec<_> = (0..400).map(|number| format!("key {number}")).collect();
+    keys.iter().for_each(|key| set(&mut old, key, b"saved"));
+    fill_list(&mut old, "list", 3000);
+    fill_list(&mut old, "pushed", 3000);
+    let saved = save(&mut old, |_| {});
+    for flushes in [false, true] {
+        let (mut new, mut model) = (shard(8, Eviction::Lru, 15), BTreeMap::new());
+        new.hide_loaded(NOW);
+        let mut is_pushed = false;
+        for (round, record) in records(&saved).enumerate() {
+            let mut batch = Vec::new();
+            record.put(&mut batch);
+            new.load_records(&batch, NOW, |_| {});
+            if record.key.bytes == b"pushed" && !mem::replace(&mut is_pushed, true) {
+                assert_eq!(call(&mut new, "pushed", Function::RPush, &["x"]), ":1\r\n");
+            }
+            let key = &keys[round * 37 % keys.len()];
+            match round % 4 {
+                0 => set(&mut new, key, model.entry(key).or_insert(None).insert(b"new".to_vec())),
+                1 => {
+                    ask(&mut new, key, Operation::Delete(Delete::default()));
+                    model.insert(key, None);
+                }
+                _ => assert_eq!(get(&mut new, key), model.get(key).cloned().flatten()),
+            }
+            assert_eq!(call(&mut new, "list", Function::LLen, &[]), ":0\r\n");
+            if flushes && round == 200 {
+                new.flush(Databases::ALL);
+                model = keys.iter().map(|key| (key, None)).collect();
+            }
+        }
+        new.end_loading(0, NOW);
+        new.show_loaded();
+        new.check_invariants();
+        for key in &keys {
+            let expected = model.get(key).cloned().unwrap_or(Some(b"saved".to_vec()));
+            assert_eq!(get(&mut new, key), expected, "{key}");
+        }
+        let length = if flushes { ":0\r\n" } else { ":3000\r\n" };
+        assert_eq!(call(&mut new, "list", Function::LLen, &[]), length);
+        assert!(flushes || call(&mut new, "pushed", Function::LLen, &[]) == ":1\r\n");
+    }
+}
+
+#[test]
 fn a_collection_that_a_command_is_changing_is_waited_for_or_left_out() {
     let (mut old, mut out) = (shard(8, Eviction::Lru, 7), Vec::new());
     fill_list(&mut old, "key", 3);

@@ -89,7 +89,9 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
             writer.put_u32(*value_bytes);
             writer.put(request);
         }
-        Response::Forbidden => unreachable!("the core of the connection says so itself"),
+        Response::Forbidden | Response::Loading => {
+            unreachable!("the core of the connection says so itself")
+        }
         Response::Busy => writer.put(&[answer::BUSY]),
         Response::Data(data) => {
             writer.put(&[answer::DATA]);

@@ -5,8 +5,8 @@ use super::{MetaForm, flags};
 use crate::line_buffer::LineBuffer;
 use crate::numbers::strict_u64;
 use crate::text::encode::{
-    BUSY, FORBIDDEN, OUT_OF_MEMORY, OUT_OF_MEMORY_STORING, TOO_LARGE, UNCERTAIN, WRONG_TYPE,
-    quorum_not_reached,
+    BUSY, FORBIDDEN, LOADING, OUT_OF_MEMORY, OUT_OF_MEMORY_STORING, TOO_LARGE, UNCERTAIN,
+    WRONG_TYPE, quorum_not_reached,
 };
 use crate::text::line::Tokens;
 use crate::{Output, Reply};
@@ -31,6 +31,7 @@ pub fn encode(
         Response::Uncertain => return out.bytes(UNCERTAIN),
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Busy => return out.bytes(BUSY),
+        Response::Loading => return out.bytes(LOADING),
         Response::Forbidden => return out.bytes(FORBIDDEN),
         Response::WrongType => return out.bytes(WRONG_TYPE),
         _ => {}

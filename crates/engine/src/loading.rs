@@ -1,0 +1,105 @@
+//! What clients are told while a node loads its items: that it does, or, if it serves meanwhile, misses.
+//!
+//! Like rights, this is checked on the core of the connection, and only on the way that adjusted requests take.
+//! Logins, statistics, settings and channels work as always.
+
+use crate::{Batch, BoundedOutput, Engine, Session};
+use ringlane_protocol::resp::RespQuery;
+use ringlane_protocol::{AdminAnswer, AdminCommand, Answer, Step, encode_admin};
+use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
+
+/// What Redis' protocol says.
+pub(crate) const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
+
+/// What a core does with requests for items.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Service {
+    /// It performs them.
+    #[default]
+    Full,
+    /// The node loads, and its shards [hide](ringlane_shard::Shard::hide_loaded) what they have got so far. Only
+    /// commands that list keys are refused.
+    Misses,
+    /// The node loads, and all are refused.
+    Refusals,
+}
+
+impl Engine {
+    /// What it does with requests for items.
+    pub fn service(&self) -> Service {
+        self.service
+    }
+
+    /// Changes that.
+    pub fn set_service(&mut self, service: Service) {
+        self.service = service;
+        self.note_adjustments();
+    }
+
+    /// Answers what cannot be performed while the node loads, and leaves the rest in `batch` and `beyond`.
+    pub(crate) fn refuse_while_loading<'b>(
+        &mut self,
+        session: &mut Session,
+        (batch, beyond): (&mut Batch<'b>, &mut Option<Step<'b>>),
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl crate::Outbox,
+    ) {
+        let refuses_all = self.service == Service::Refusals;
+        if refuses_all {
+            session.spend(batch.len() as u32);
+            for asked in batch.drain(..) {
+                self.refuse_request(session, (&asked.reply, Response::Loading), now, out);
+            }
+        }
+        let (consumed, answer, skip) = match *beyond {
+            Some(Step::StoreHeader { consumed, reply, value_bytes, trailer_bytes, .. })
+                if refuses_all =>
+            {
+                self.refuse_request(session, (&reply, Response::Loading), now, out);
+                (consumed, Answer::Silence, u64::from(value_bytes) + u64::from(trailer_bytes))
+            }
+            // Scripts wait for the end of loading by PING.
+            Some(Step::Answer { consumed, answer: Answer::Bytes(b"+PONG\r\n"), skip })
+                if refuses_all =>
+            {
+                (consumed, Answer::Bytes(LOADING), skip)
+            }
+            Some(Step::Admin { consumed, command, reply })
+                if lists_keys(&command) || refuses_all && changes_items(&command) =>
+            {
+                // The requests before it are answered first.
+                self.authorize_rights(session, (batch, &mut None), now, out, outbox);
+                self.execute_among_locks(batch, session, now, out, outbox);
+                batch.clear();
+                if reply.form.is_answered() {
+                    self.answer(&mut session.pipeline, out, |mut out| {
+                        encode_admin(&reply, AdminAnswer::Loading, &mut out);
+                    });
+                }
+                (consumed, Answer::Silence, 0)
+            }
+            _ => return,
+        };
+        *beyond = Some(Step::Answer { consumed, answer, skip });
+    }
+}
+
+fn lists_keys(command: &AdminCommand<'_>) -> bool {
+    use RespQuery::{ItemCount, Keys, RandomKey, Scan};
+    matches!(
+        command,
+        AdminCommand::Dump { .. }
+            | AdminCommand::CacheDump { .. }
+            | AdminCommand::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..))
+    )
+}
+
+fn changes_items(command: &AdminCommand<'_>) -> bool {
+    matches!(
+        command,
+        AdminCommand::FlushAll { .. }
+            | AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::SwapDatabases(_))
+    )
+}

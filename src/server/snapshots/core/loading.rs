@@ -1,0 +1,105 @@
+//! A core's part in loading: it turns batches of records into items.
+//!
+//! At first it does nothing else, and connections wait in the backlog: of a short start clients notice nothing. If it
+//! takes longer, the core begins its turns, loads a batch in each, and tells clients that it is loading.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use super::{CoreSnapshots, LoadTerms};
+use crate::server::node::Node;
+use crate::server::prefault::Prefaulter;
+use crate::server::snapshots::shared;
+use crate::stats::persistence::LoadTally;
+use ringlane_engine::{Engine, Service};
+use ringlane_shard::LoadOutcome;
+use ringlane_types::time::Instant;
+
+/// How long connections wait before they are told that the node is loading.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// How long a core waits for a batch before it looks after other things.
+const BATCH_PATIENCE: Duration = Duration::from_micros(100);
+
+/// Records that are being loaded.
+pub(super) struct Load {
+    pub(super) batches: Receiver<Vec<u8>>,
+    pub(super) report: Sender<LoadTally>,
+    pub(super) terms: Box<LoadTerms>,
+    pub(super) tally: LoadTally,
+}
+
+impl CoreSnapshots {
+    /// Loads what the keeper sends, until it is time for the first turn. False if there is to be none.
+    pub(in crate::server) fn load(
+        &mut self,
+        engine: &mut Engine,
+        node: &Node,
+        prefaulter: &mut Prefaulter,
+    ) -> bool {
+        let serves = node.config.snapshots.as_ref().is_some_and(|it| it.serves_while_loading);
+        // Items that are there already cannot be told from loaded ones.
+        if serves && engine.shard.record_count() == 0 {
+            engine.shard.hide_loaded(node.clock.now());
+            engine.set_service(Service::Misses);
+        } else {
+            engine.set_service(Service::Refusals);
+        }
+        // Other nodes must not be answered from a part of the items.
+        let is_clustered = node.config.cluster.is_some();
+        let begun = std::time::Instant::now();
+        while engine.service() != Service::Full && (is_clustered || begun.elapsed() < PATIENCE) {
+            let now = node.clock.now();
+            if self.load_batch(engine, now) {
+                prefaulter.note_used(engine.shard.touched_bytes(), now);
+                continue;
+            }
+            match self.orders.recv_timeout(PATIENCE / 8) {
+                Ok(order) => self.obey(order, engine, node.clock.now()),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return false,
+            }
+        }
+        true
+    }
+
+    /// Does a turn's share of the loading. True if there is more to do at once.
+    pub(in crate::server) fn load_in_turn(
+        &mut self,
+        engine: &mut Engine,
+        node: &Node,
+        now: Instant,
+    ) -> bool {
+        let is_overrun = &shared(node).is_overrun;
+        if engine.shard.hides_too_many() && !is_overrun.swap(true, Relaxed) {
+            log::warn!(kind = "snapshot";
+                "clients have written more keys than can be noted while loading: requests are refused until its end"
+            );
+        }
+        if is_overrun.load(Relaxed) {
+            engine.set_service(Service::Refusals);
+        }
+        self.load_batch(engine, now)
+    }
+
+    /// Loads the next batch if it comes soon, or reports after the last one. False if nothing is being loaded.
+    fn load_batch(&mut self, engine: &mut Engine, now: Instant) -> bool {
+        let Some(Load { batches, report, terms, tally }) = &mut self.load else { return false };
+        match batches.recv_timeout(BATCH_PATIENCE) {
+            Ok(batch) => engine.shard.load_records(&batch, now, |outcome| match outcome {
+                LoadOutcome::Done => {}
+                LoadOutcome::Expired => tally.expired += 1,
+                LoadOutcome::NoRoom => tally.left_out += 1,
+            }),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => {
+                tally.evicted = engine.shard.end_loading(terms.next_version, terms.chosen);
+                tally.items = engine.shard.record_count();
+                engine.load_flushes(&terms.first_core, terms.chosen);
+                let _ = report.send(*tally);
+                self.load = None;
+            }
+        }
+        true
+    }
+}
