@@ -12,10 +12,11 @@ use ringlane_types::channel::ChannelKind;
 use ringlane_types::glob::Pattern;
 use slab::Slab;
 
-/// What a subscription takes, both lists and the map of places together.
-const SUBSCRIPTION_BYTES: usize = 48;
-/// What a name takes besides its bytes.
-const CHANNEL_BYTES: usize = 128;
+/// What a subscription takes, both lists and the map of places together. A map in which entries come and go is
+/// at times only a quarter full: it doubles when the marks of removed ones have filled it.
+const SUBSCRIPTION_BYTES: usize = 88;
+/// What a name takes besides its bytes: its place in such a map and in the slab, and two allocations.
+const CHANNEL_BYTES: usize = 224;
 /// What a prefix of keys takes at each client that has chosen it, besides its bytes.
 const PREFIX_BYTES: usize = 32;
 /// What a pattern takes besides, taken apart.

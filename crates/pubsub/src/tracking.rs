@@ -181,7 +181,7 @@ mod tests {
         pubsub.start_tracking(id, 0);
         (0..1000).for_each(|key| pubsub.track(id, format!("key:{key}").as_bytes()));
         let (kept, told_of) = (pubsub.tracked_keys(), told(&mut pubsub, id).len());
-        assert!(kept > 40 && kept + told_of == 1000, "{kept} kept, {told_of} told");
+        assert!(kept > 25 && kept + told_of == 1000, "{kept} kept, {told_of} told");
         pubsub.track(id, &[b'k'; NAME_BYTES_MAX + 1]);
         assert_eq!(told(&mut pubsub, id).len(), 1, "a long key is not kept");
         pubsub.leave(id);
