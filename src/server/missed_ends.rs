@@ -89,7 +89,7 @@ impl Unchecked {
         missed
     }
 
-    /// Takes some that are quiet; returns those that receive, and those that wait.
+    /// Takes some that are quiet, which give back what they hold for bursts; returns those that receive, and those that wait.
     fn take_quiet(&mut self, connections: &mut ConnectionTable, now: Instant) -> Vec<u32> {
         let mut quiet = Vec::new();
         for _ in 0..self.0.len().min(LOOKS_MAX) {
@@ -105,6 +105,7 @@ impl Unchecked {
                 continue;
             }
             connection.lists.leave(List::Unchecked);
+            connection.session.pipeline.release_room();
             let waits = connection.receive == Receive::Idle && connection.life == Life::Open;
             if connection.receive.is_armed() || waits {
                 quiet.push(index);

@@ -278,6 +278,19 @@ impl Pipeline {
         self.sums.reserved_bytes
     }
 
+    /// Gives back the room that a burst of requests has left, unless there are some or it is little. Call it for a
+    /// connection that has become quiet: nobody counts this room, and ten thousand would keep 200 MB of it.
+    pub fn release_room(&mut self) {
+        const LITTLE_BYTES: usize = 1 << 10;
+        let early = self.spare.iter().flat_map(|spare| &spare.buffers).map(Vec::capacity);
+        let bytes = self.slots.capacity() * size_of::<Slot>()
+            + self.bytes.capacity()
+            + early.sum::<usize>();
+        if self.slots.is_empty() && bytes > LITTLE_BYTES {
+            (self.slots, self.bytes, self.spare) = Default::default();
+        }
+    }
+
     /// Some requests have to be made, or made again.
     #[inline]
     pub fn has_deferred(&self) -> bool {

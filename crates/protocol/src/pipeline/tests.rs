@@ -74,6 +74,7 @@ fn a_full_turn_of_the_queue_keeps_order_and_room() {
             complete(&mut pipeline, oldest.pop_front().unwrap(), &mut out);
         }
     }
+    pipeline.release_room();
     while let Some(number) = oldest.pop_front() {
         complete(&mut pipeline, number, &mut out);
     }
@@ -81,6 +82,8 @@ fn a_full_turn_of_the_queue_keeps_order_and_room() {
     assert_eq!(out, expected.as_bytes());
     assert_eq!(pipeline.bytes_held(), 0);
     assert!(pipeline.bytes.capacity() <= BYTES_KEPT);
+    pipeline.release_room();
+    assert_eq!((pipeline.slots.capacity(), pipeline.bytes.capacity()), (0, 0));
 }
 
 #[test]
