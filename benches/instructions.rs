@@ -64,7 +64,7 @@ struct Scenario {
 const HIT: usize = "VALUE  0 32\r\n\r\nEND\r\n".len() + 16 + VALUE_BYTES;
 
 #[rustfmt::skip]
-const SCENARIOS: [Scenario; 23] = [
+const SCENARIOS: [Scenario; 27] = [
     scenario("text get, 1 request", support::text_get, 1, HIT),
     scenario("text set, 1 request", support::text_set, 1, "STORED\r\n".len()),
     scenario("text get, 64 requests", support::text_get, 64, HIT),
@@ -79,6 +79,10 @@ const SCENARIOS: [Scenario; 23] = [
     scenario("classic set, 64 requests", support::classic_set, 64, 24),
     scenario("redis get, 64 requests", support::redis_get, 64, "$32\r\n\r\n".len() + VALUE_BYTES),
     scenario("redis set, 64 requests", support::redis_set, 64, "+OK\r\n".len()),
+    scenario("redis multiget of 50", redis_multiget, 1, "*50\r\n".len() + 50 * ("$32\r\n\r\n".len() + VALUE_BYTES)),
+    scenario("redis exists, 64 requests", redis_exists, 64, ":1\r\n".len()),
+    scenario("redis expire, 64 requests", redis_expire, 64, ":1\r\n".len()),
+    scenario("redis incr, 64 requests", redis_incr, 64, ":1\r\n".len()),
     Scenario { keys: 1 << 40, ..scenario("text get of a missing key, 64 requests", support::text_get, 64, 5) },
     Scenario {
         keys: 1 << 40, memory_bytes: SCARCE_BYTES,
@@ -113,6 +117,27 @@ fn multiget(number: u64, input: &mut Vec<u8>) {
         input.extend_from_slice(&key((number + i * 37) % KEYS));
     }
     input.extend_from_slice(b"\r\n");
+}
+
+/// The same in Redis' protocol.
+fn redis_multiget(number: u64, input: &mut Vec<u8>) {
+    let keys: Vec<_> = (0..50).map(|i| key((number + i * 37) % KEYS)).collect();
+    let words: Vec<&[u8]> =
+        [&b"MGET"[..]].into_iter().chain(keys.iter().map(|key| &key[..])).collect();
+    support::redis(&words, input);
+}
+
+fn redis_exists(number: u64, input: &mut Vec<u8>) {
+    support::redis(&[b"EXISTS", &key(number)], input);
+}
+
+fn redis_expire(number: u64, input: &mut Vec<u8>) {
+    support::redis(&[b"EXPIRE", &key(number), b"3600"], input);
+}
+
+/// Of counters, which are not there at first and stay below 10.
+fn redis_incr(number: u64, input: &mut Vec<u8>) {
+    support::redis(&[b"INCR", &key(KEYS + number / 2)], input);
 }
 
 impl Scenario {
@@ -274,7 +299,8 @@ fn environment() -> String {
     let library = said("ldd", "--version");
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let has = |flag| cpu.split_whitespace().any(|word| word == flag);
-    let features = ["avx2", "bmi2", "erms", "fsrm"].into_iter().filter(|flag| has(*flag));
+    // Valgrind's own CPU has no others that the C library would choose its routines by.
+    let features = ["avx2", "bmi2"].into_iter().filter(|flag| has(*flag));
     format!(
         "# rustc {}, {}\n# {}\n# {}\n# CPU with {}\n",
         field("release: "),

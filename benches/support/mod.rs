@@ -121,19 +121,22 @@ pub fn text_set_with_ttl(number: u64, input: &mut Vec<u8>) {
     concat(input, &[b"set ", &key(number), b" 0 60 32\r\n", &value(number), b"\r\n"]);
 }
 
+/// A command of Redis' protocol.
+pub fn redis(words: &[&[u8]], input: &mut Vec<u8>) {
+    input.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
+    for word in words {
+        concat(input, &[format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"]);
+    }
+}
+
 /// `GET KEY` of Redis' protocol.
 pub fn redis_get(number: u64, input: &mut Vec<u8>) {
-    let key = key(number);
-    let head = format!("*2\r\n$3\r\nGET\r\n${}\r\n", key.len());
-    concat(input, &[head.as_bytes(), &key, b"\r\n"]);
+    redis(&[b"GET", &key(number)], input);
 }
 
 /// `SET KEY VALUE` of Redis' protocol.
 pub fn redis_set(number: u64, input: &mut Vec<u8>) {
-    let (key, value) = (key(number), value(number));
-    let head = format!("*3\r\n$3\r\nSET\r\n${}\r\n", key.len());
-    let between = format!("\r\n${}\r\n", value.len());
-    concat(input, &[head.as_bytes(), &key, between.as_bytes(), &value, b"\r\n"]);
+    redis(&[b"SET", &key(number), &value(number)], input);
 }
 
 /// `mg KEY v`
