@@ -20,7 +20,7 @@ use cluster::PeerOutbox;
 
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::hot_keys::HotKeySettings;
-use ringlane_protocol::command_stats::{CommandId, CommandStats, Failure};
+use ringlane_protocol::command_stats::{CommandId, CommandStats};
 use ringlane_protocol::pipeline::{Claim, Order, Pipeline};
 use ringlane_protocol::{AdminCommand, Answer, Context, Decoder, Output, Reply, Step};
 use ringlane_pubsub::{PubSub, SubscriberId};
@@ -523,7 +523,7 @@ impl Engine {
             {
                 let answer = |response: &Response<'_>, commands: &mut CommandStats| {
                     if !matches!(response, Response::Hit(_)) {
-                        commands.end(Failure::of(&reply.form, response));
+                        commands.end_with(&reply.form, response);
                     }
                     commands.call_and_encode(reply, response, now, out);
                 };

@@ -215,6 +215,17 @@ impl CommandStats {
         }
     }
 
+    /// Counts the failure that `response` is to a command, if it is one. Hits and misses take the short way.
+    #[inline]
+    pub fn end_with(&mut self, form: &ReplyForm, response: &Response<'_>) {
+        if matches!(response, Response::Miss) {
+            let (protocol, code) = place(form);
+            self.rare[protocol][code as usize].missed += 1;
+        } else if !matches!(response, Response::Hit(_) | Response::Stored { .. }) {
+            self.end(Failure::of(form, response));
+        }
+    }
+
     /// Counts a failure, if it is one.
     #[inline]
     pub fn end(&mut self, failure: Failure) {
@@ -387,8 +398,9 @@ impl Failure {
     /// The failure that `response` is to a command, if it is one.
     #[inline]
     pub fn of(form: &ReplyForm, response: &Response<'_>) -> Self {
-        // Answers of functions hold theirs.
         match response {
+            // Answers of functions hold theirs.
+            Response::Data(data) if !data.is_error() => Self::default(),
             Response::NonNumeric
             | Response::WrongType
             | Response::TooLarge

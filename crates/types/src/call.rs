@@ -402,18 +402,35 @@ pub fn bulk_length(bytes: &[u8]) -> Option<(usize, usize)> {
 
 /// A whole number as Redis reads it: no sign but `-`, no blanks, no leading zeros.
 pub fn integer(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_plain = match digits {
-        [b'0'] => text.len() == 1,
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
+    /// So many always fit into 64 bits without a sign.
+    const DIGITS_MAX: usize = 19;
+    let (is_negative, digits) = match text {
+        [b'0'] => return Some(0),
+        [b'1'..=b'9', ..] => (false, text),
+        [b'-', digits @ ..] if matches!(digits, [b'1'..=b'9', ..]) => (true, digits),
+        _ => return None,
     };
-    if is_plain { std::str::from_utf8(text).ok()?.parse().ok() } else { None }
+    if digits.len() > DIGITS_MAX {
+        return None;
+    }
+    let size = digits.iter().try_fold(0, |size: u64, byte| {
+        byte.is_ascii_digit().then(|| size * 10 + u64::from(byte - b'0'))
+    })?;
+    if is_negative { 0i64.checked_sub_unsigned(size) } else { size.try_into().ok() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_text_is_a_number_if_that_is_how_the_number_is_written(text in proptest::collection::vec(proptest::sample::select(&b"-+00123456789999"[..]), 0..22)) {
+            let text = String::from_utf8(text).unwrap();
+            let number = text.parse::<i64>().ok().filter(|number| number.to_string() == text);
+            assert_eq!(integer(text.as_bytes()), number);
+        }
+    }
 
     #[test]
     fn whole_numbers_are_written_in_one_way_only() {

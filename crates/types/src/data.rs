@@ -33,14 +33,23 @@ pub enum DataItem<'s> {
     Set(usize),
 }
 
+impl Data<'_> {
+    /// Whether it is an error.
+    #[inline]
+    pub fn is_error(&self) -> bool {
+        self.0.starts_with(b"-")
+    }
+}
+
 impl<'s> Iterator for Data<'s> {
     type Item = DataItem<'s>;
 
     fn next(&mut self) -> Option<DataItem<'s>> {
         let (&kind, rest) = self.0.split_first()?;
-        let end = memchr::memchr(b'\r', rest)?;
+        // Lines are too short for `memchr` to pay.
+        let end = rest.iter().position(|&byte| byte == b'\r')?;
         let (line, after) = (&rest[..end], rest.get(end + 2..)?);
-        let number = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
+        let number = || crate::call::integer(line);
         let count = || number().and_then(|count| usize::try_from(count).ok());
         let mut after = after;
         let item = match kind {

@@ -211,7 +211,7 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
     let mut rest = *data;
     // Pairs in a list are lists of two there, and here two elements each.
     let has_pairs =
-        matches!({ rest }.nth(1), Some(DataItem::List(2))) && form.command.lists_pairs();
+        form.command.lists_pairs() && matches!({ rest }.nth(1), Some(DataItem::List(2)));
     if has_pairs && let Some(DataItem::List(pairs)) = rest.next() {
         number(b"*", 2 * pairs as i64, out);
     }
@@ -226,9 +226,8 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
             DataItem::Map(pairs) => number(b"*", 2 * pairs as i64, out),
             DataItem::Set(elements) => number(b"*", elements as i64, out),
             DataItem::Double(text) => {
-                let mut bytes = Vec::new();
-                DataWriter(&mut bytes).bytes(text);
-                out.bytes(&bytes);
+                number(b"$", text.len() as i64, out);
+                out.bytes(&same[1..]);
             }
             _ => out.bytes(same),
         }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use arrayvec::ArrayVec;
+
 use ringlane_types::call::{self, Arguments};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -197,16 +199,18 @@ fn next_time<'b>(
     Ok((unit, words.next().ok_or(SYNTAX)?))
 }
 
-/// The conditions of EXPIRE and its like, in capitals.
-pub(super) fn expire_conditions(words: Arguments<'_>) -> Result<Vec<&'static str>, Refusal> {
-    let mut conditions = Vec::new();
+/// The conditions of EXPIRE and its like, in capitals and each once.
+pub(super) fn expire_conditions(
+    words: Arguments<'_>,
+) -> Result<ArrayVec<&'static str, 4>, Refusal> {
+    let mut conditions = ArrayVec::new();
     for word in words {
         let known = ["NX", "XX", "GT", "LT"];
         let known = known.into_iter().find(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-        conditions
-            .push(known.ok_or_else(|| {
-                Refusal::Owned(format!("ERR Unsupported option {}", shown(word)))
-            })?);
+        let known = known.ok_or_else(|| format!("ERR Unsupported option {}", shown(word)))?;
+        if !conditions.contains(&known) {
+            conditions.push(known);
+        }
     }
     let has = |name| conditions.contains(&name);
     if has("NX") && (has("XX") || has("GT") || has("LT")) {

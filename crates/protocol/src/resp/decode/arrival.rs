@@ -123,6 +123,9 @@ pub(super) fn is_set_value(input: &[u8], left: usize) -> bool {
 /// not wholly arrived.
 pub(super) fn word_count(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
     const INVALID: Refusal = Refusal::Borrowed("ERR Protocol error: invalid multibulk length");
+    if let [_, digit @ b'0'..=b'9', b'\r', b'\n', ..] = input {
+        return Ok(Some((usize::from(digit - b'0'), 4)));
+    }
     let line = &input[..input.len().min(LENGTH_LINE_BYTES_MAX)];
     let Some(end) = memchr::memchr(b'\n', line) else {
         return if line.len() < LENGTH_LINE_BYTES_MAX { Ok(None) } else { Err(INVALID) };

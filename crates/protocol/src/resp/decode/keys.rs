@@ -1,5 +1,7 @@
 //! Commands on keys whatever their values are.
 
+use arrayvec::ArrayVec;
+
 use super::invocation::{Invocation, wrong_number};
 use super::stored;
 use crate::resp::RespCommand;
@@ -45,11 +47,12 @@ impl<'b> Invocation<'b, '_> {
             let name = self.command.spec().command.name;
             format!("ERR invalid expire time in '{}' command", name.to_lowercase())
         })?;
-        let millis = millis.to_string();
-        let mut words = vec![millis.as_bytes()];
+        let (mut digits, mut words) = (itoa::Buffer::new(), ArrayVec::<_, 5>::new());
+        words.push(digits.format(millis).as_bytes());
         words.extend(conditions.iter().map(|condition| condition.as_bytes()));
         Ok(Operation::Call(Call::new(Function::Expire, self.list(&words))))
     }
+
     /// `RESTORE key millis payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ number]`
     fn restore(&mut self) -> Result<Operation<'b>, Refusal> {
         let (millis, payload) = (self.argument()?, self.argument()?);

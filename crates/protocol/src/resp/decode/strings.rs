@@ -1,5 +1,7 @@
 //! Commands on strings, and on strings as arrays of bits.
 
+use arrayvec::ArrayVec;
+
 use super::invocation::Invocation;
 use super::stored;
 use crate::resp::RespCommand;
@@ -49,8 +51,8 @@ impl<'b> Invocation<'b, '_> {
             Decr => call(Function::IncrBy, Arguments(b"$2\r\n-1\r\n")),
             DecrBy => {
                 let amount = integer(self.argument()?)?.checked_neg();
-                let amount = amount.ok_or("ERR decrement would overflow")?.to_string();
-                call(Function::IncrBy, self.list(&[amount.as_bytes()]))
+                let amount = amount.ok_or("ERR decrement would overflow")?;
+                call(Function::IncrBy, self.list(&[itoa::Buffer::new().format(amount).as_bytes()]))
             }
             _ => unreachable!("{name} is not for strings"),
         }
@@ -74,8 +76,9 @@ impl<'b> Invocation<'b, '_> {
             // Without a time to convert they are passed on as they are: the value may be long.
             return Ok(Operation::Call(Call::new(Function::Set, all)));
         }
-        let millis = deadline.as_millis().to_string();
-        let mut words = vec![value];
+        let (mut digits, mut words) = (itoa::Buffer::new(), ArrayVec::<_, 9>::new());
+        let millis = digits.format(deadline.as_millis());
+        words.push(value);
         for (given, word) in [
             (options.if_missing, &b"NX"[..]),
             (options.if_present, b"XX"),
@@ -96,7 +99,8 @@ impl<'b> Invocation<'b, '_> {
     /// The options of INCREX with their names in capitals, and with the time at which it expires.
     fn increx_options(&mut self) -> Result<Arguments<'b>, Refusal> {
         let options = IncrExOptions::read(self.arguments, self.context.now)?;
-        let millis = options.deadline.unwrap_or(Deadline::NEVER).as_millis().to_string();
+        let mut digits = itoa::Buffer::new();
+        let millis = digits.format(options.deadline.unwrap_or(Deadline::NEVER).as_millis());
         let mut words = options.words;
         if options.deadline.is_some() {
             words.extend([b"PXAT", millis.as_bytes()]);
