@@ -479,6 +479,16 @@ fn any_key_of_any_core_is_found_by_chance() {
 }
 
 #[test]
+fn no_key_is_hidden_from_chance_by_its_neighbour() {
+    let Some(server) = Server::under_test(&["--cores", "1"], free_port()) else { return };
+    let mut connection = Connection::open(&server.address, Form::Arrays);
+    // So many that some share a bucket.
+    (0..40).for_each(|key| assert_eq!(connection.ask(&format!("SET k{key} v")), ["+OK"]));
+    let found: HashSet<_> = (0..4000).map(|_| connection.ask("RANDOMKEY")).collect();
+    assert_eq!(found.len(), 40);
+}
+
+#[test]
 fn settings_change_together_or_not_at_all() {
     let flags = ["--cores", "2", "--max-connections", "9"];
     let Some(server) = Server::under_test(&flags, free_port()) else { return };

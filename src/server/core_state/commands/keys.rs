@@ -92,45 +92,53 @@ impl Walk for KeysWalk {
     }
 }
 
-/// RANDOMKEY. Each core finds a key behind a random place, and chance decides between them: cores have
+/// Keys of each core among which RANDOMKEY chooses. With one, a key just behind another would hardly ever come.
+const CANDIDATES: u64 = 8;
+
+/// RANDOMKEY. Each core finds a few keys behind a random place, and chance decides between all of them: cores have
 /// about equally many.
 pub(super) struct RandomKeyWalk {
     query: KeysQuery,
     /// The core's walk has come to its end, and begins once more: all keys lie before that place.
     has_turned: bool,
-    /// How many cores have found one.
+    /// How many keys all cores have found, and how many the one that is being asked.
     found: u64,
+    found_on_core: u64,
     chosen: Vec<u8>,
 }
 
 impl RandomKeyWalk {
     pub(super) fn new(database: Database) -> Self {
         let query = KeysQuery { share: Some(random_seed() as u32), ..KeysQuery::all(database) };
-        Self { query, has_turned: false, found: 0, chosen: Vec::new() }
+        Self { query, has_turned: false, found: 0, found_on_core: 0, chosen: Vec::new() }
     }
 }
 
 impl Walk for RandomKeyWalk {
     fn query(&self, bytes_max: usize) -> CoreQuery {
-        // One key is enough, but in a database with few they are far apart.
-        let limit = if self.query.share.is_some() { 1 } else { RECORDS_AT_ONCE };
+        // A few keys are enough, but in a database with few they are far apart.
+        let limit = if self.query.share.is_some() { CANDIDATES as _ } else { RECORDS_AT_ONCE };
         CoreQuery::Keys(KeysQuery { limit, bytes_max, ..self.query.clone() })
     }
 
     fn note(&mut self, slice: &mut Slice) {
         self.query.share = None;
-        if let Some(DataItem::Bytes(key)) = Data(&slice.bytes).next() {
-            self.found += 1;
+        for item in Data(&slice.bytes) {
+            let DataItem::Bytes(key) = item else { continue };
+            (self.found, self.found_on_core) = (self.found + 1, self.found_on_core + 1);
             if random_seed().is_multiple_of(self.found) {
                 self.chosen = key.to_vec();
             }
+        }
+        if self.found_on_core >= CANDIDATES {
             slice.next = None;
         } else if slice.next.is_none() && !self.has_turned {
             (self.has_turned, slice.next) = (true, Some(0));
         }
         self.query.position = slice.next.unwrap_or(0);
         if slice.next.is_none() {
-            (self.has_turned, self.query.share) = (false, Some(random_seed() as u32));
+            (self.has_turned, self.found_on_core) = (false, 0);
+            self.query.share = Some(random_seed() as u32);
         }
         slice.bytes.clear();
     }
