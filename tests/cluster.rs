@@ -36,6 +36,8 @@ mod nodes;
 mod reads;
 #[path = "cluster/relay.rs"]
 mod relay;
+#[path = "cluster/restarts.rs"]
+mod restarts;
 #[path = "cluster/sealed.rs"]
 mod sealed;
 #[path = "cluster/settings.rs"]

@@ -88,11 +88,6 @@ impl SnapshotConfig {
     }
 
     pub(super) fn check(&self, is_in_cluster: bool) -> Result<(), ConfigError> {
-        require(!is_in_cluster, || {
-            "a node of a cluster cannot use --snapshot-dir, since it would bring back what the others have \
-             changed or deleted meanwhile: leave it out, and the node copies its items from them"
-                .into()
-        })?;
         require(self.schedule.0.iter().all(|(time, _)| time.as_secs() >= 1), || {
             "--snapshot-every is too short: use at least 1s".into()
         })?;

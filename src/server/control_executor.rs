@@ -84,7 +84,7 @@ async fn run(
     }
 }
 
-/// Starts the driver once this node knows its own address. `None` if the node is stopped before.
+/// Starts the driver once this node has loaded its data and knows its own address. `None` if the node is stopped before.
 async fn start_cluster(
     node: Arc<Node>,
     mesh: Rc<ControlMesh>,
@@ -92,7 +92,10 @@ async fn start_cluster(
     hash_seed: u64,
 ) -> Option<Rc<ClusterDriver>> {
     let config = node.config.cluster.as_ref().expect("its sockets are open");
-    let Some(advertised) = names::own_address(&node, &mesh, config).await else {
+    let is_loaded = || node.recovered.is_finished(node.config.core_count());
+    mesh.until(|| is_loaded() || node.is_leaving()).await;
+    let address = if is_loaded() { names::own_address(&node, &mesh, config).await } else { None };
+    let Some(advertised) = address else {
         // Nobody knows of this node, so there is nothing to leave.
         node.stop();
         return None;

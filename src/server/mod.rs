@@ -55,6 +55,7 @@ mod prefault;
 pub mod preflight;
 mod process;
 pub mod quota;
+mod recovered;
 mod reloading;
 mod sampler;
 #[cfg(test)]
@@ -377,6 +378,10 @@ fn run_core(
     let _ = started.send((core, Ok(())));
     drop(started);
     if snapshots.as_mut().is_none_or(|it| it.load(&mut engine, &node, &mut prefaulter)) {
+        if config.cluster.is_some() {
+            node.recovered.finish(&mut engine, node.clock.now());
+            node.control_bell().ring();
+        }
         let parts = WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter };
         let mut engine = Worker::new(parts).run(&mut snapshots);
         snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));

@@ -16,6 +16,7 @@ use super::audit::{AuditEvent, AuditLog};
 use super::clock::Clock;
 use super::doorbell::Doorbell;
 use super::quota::Quotas;
+use super::recovered::Recovered;
 use super::shared_snapshots::SharedSnapshots;
 use super::tls::Tls;
 use super::watchers::Watchers;
@@ -53,6 +54,8 @@ pub struct Node {
     pub tls: Option<Tls>,
     /// Its snapshots, if it takes any.
     pub(super) snapshots: Option<SharedSnapshots>,
+    /// In a cluster, where the data comes from that it has loaded.
+    pub(super) recovered: Recovered,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// Open connections of all cores.
@@ -125,6 +128,7 @@ impl Node {
             logins: users.map(|users| Mutex::new(Logins::new(users))),
             verification_wanted: Condvar::new(),
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
+            recovered: Recovered::default(),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
             stalls: Mutex::default(),

@@ -1,4 +1,4 @@
-//! Snapshots of a standalone node: loaded before it serves, taken while it does and when it has stopped.
+//! Snapshots of a node: loaded before it serves, taken while it does and when it has stopped.
 //!
 //! No core touches the disk. One thread, the keeper, decides when a snapshot is due, gives the cores their orders and
 //! writes the batches of records that they hand it; threads that read and route records feed them at the start.

@@ -8,7 +8,7 @@ use crate::live::Client;
 use crate::nodes::{Cluster, wait_for};
 
 /// Sends one request for each number, and demands its answer.
-fn each(client: &mut Client, count: u32, request: impl Fn(u32) -> String, answer: &str) {
+pub fn each(client: &mut Client, count: u32, request: impl Fn(u32) -> String, answer: &str) {
     for first in (0..count).step_by(200) {
         let numbers = first..count.min(first + 200);
         client.send(numbers.clone().map(&request).collect::<String>().as_bytes());
@@ -17,7 +17,7 @@ fn each(client: &mut Client, count: u32, request: impl Fn(u32) -> String, answer
     }
 }
 
-fn churn(client: &mut Client, count: u32) {
+pub fn churn(client: &mut Client, count: u32) {
     let pair = |job| format!("set job:{job:0200} 0 0 1\r\nx\r\ndelete job:{job:0200}\r\n");
     each(client, count, pair, "STORED\r\nDELETED\r\n");
 }

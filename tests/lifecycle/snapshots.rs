@@ -367,12 +367,8 @@ fn snapshots_are_taken_by_time_and_over_http_and_failures_are_told() {
 }
 
 #[test]
-fn snapshots_are_refused_in_a_cluster_and_to_those_without_the_right() {
+fn snapshots_are_refused_without_a_directory_and_to_those_without_the_right() {
     let directory = scratch("refused");
-    assert!(
-        refusal(&directory, &["--cluster-listen", "127.0.0.1:7000"])
-            .contains("a cluster cannot use")
-    );
     assert!(run(&["--snapshot-every", "1m"]).1.contains("give --snapshot-dir too"));
     assert!(run(&["snapshot", "ls"]).1.contains("<DIRECTORY> is missing"));
     let refused = "-ERR this node takes no snapshots: start it with --snapshot-dir";

@@ -3,7 +3,7 @@
 //! Each seed makes a world of a few nodes with their real governors, coordinators, rosters, rings,
 //! hints and frames. Only sockets and clocks are not real. Messages are lost, delayed, reordered and
 //! duplicated; nodes are cut off one way or both, stop for a while, crash and come back without
-//! memory, join and leave; clocks differ by seconds. Clients record what they asked and what was answered,
+//! memory or with some of any age, join and leave; clocks differ by seconds. Clients record what they asked and what was answered,
 //! and after every answer it is checked against everything acknowledged before it began. Then the
 //! faults end, and within a minute all replicas must hold the same.
 //!
@@ -11,11 +11,13 @@
 //! RINGLANE_SIM_SEEDS=100000 cargo test --release --test sim -- --nocapture
 //! RINGLANE_SIM_SEED=4711 cargo test --test sim one_seed -- --nocapture
 //! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_TRANSACTIONS=1 cargo test --test sim one_seed -- --nocapture
+//! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_DATA=1 cargo test --test sim one_seed -- --nocapture
 //! RINGLANE_SIM_NODES=100 cargo test --profile sim --test sim a_large_cluster -- --nocapture
 //! ```
 
 mod agenda;
 mod checks;
+mod journal;
 mod network;
 mod node;
 mod options;
@@ -124,6 +126,27 @@ fn no_two_steps_of_a_contended_counter_lead_to_the_same_number() {
     assert!(totals.acknowledged > count * 50 && totals.retries > 0, "{totals:?}");
 }
 
+fn with_data(seed: u64) -> Options {
+    Options { keeps_data: true, ..Options::of_seed(seed) }
+}
+
+#[test]
+fn promises_hold_when_nodes_return_with_data_of_any_age_and_the_power_fails() {
+    let count =
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 20 } else { 500 });
+    let totals = run_seeds(setting("RINGLANE_SIM_FIRST").unwrap_or(1), count, with_data).0;
+    println!("{count} seeds: {totals:?}");
+    assert!(totals.acknowledged > count * 50 && totals.restored > count);
+    assert!(totals.power_cuts > 0 && totals.crashes > 0);
+}
+
+#[test]
+fn logs_that_all_lose_acknowledged_writes_are_caught() {
+    let sabotage = Some(Sabotage::SyncNothing);
+    let run = |seed| World::run(seed, Options { sabotage, ..with_data(seed) });
+    println!("{}", (1..100).find_map(|seed| run(seed).err()).expect("it is found out"));
+}
+
 fn with_transactions(seed: u64) -> Options {
     Options { transactions: true, ..Options::of_seed(seed) }
 }
@@ -161,6 +184,7 @@ fn one_seed() {
     };
     let mut options = Options::of_seed(seed);
     options.transactions = setting("RINGLANE_SIM_TRANSACTIONS").is_some();
+    options.keeps_data = setting("RINGLANE_SIM_DATA").is_some();
     options.trace = setting("RINGLANE_SIM_TRACE").is_some();
     match World::run(seed, options) {
         Ok(figures) => println!("seed {seed}: {figures:?}"),
@@ -268,6 +292,21 @@ fn a_minority_shows_stale_values_only_when_asked() {
 #[test]
 fn a_node_that_outlives_tombstones_restores_no_key() {
     withstands(World::outlive_tombstones, Some(Sabotage::HideLostTombstones));
+}
+
+#[test]
+fn no_deleted_key_comes_back_with_a_node() {
+    withstands(World::return_with_deleted_keys, Some(Sabotage::TrustOldData));
+}
+
+#[test]
+fn a_rolling_restart_keeps_the_only_copies() {
+    withstands(World::restart_in_turn, Some(Sabotage::SendNoCopies));
+}
+
+#[test]
+fn a_cluster_that_is_stopped_and_started_has_all_acknowledged_writes() {
+    withstands(World::stop_and_start_all, Some(Sabotage::ForgetMembers));
 }
 
 #[test]

@@ -385,7 +385,11 @@ impl Node {
                     }
                     for core in 0..self.cores.len() as u16 {
                         let notice = notice.clone();
-                        self.on_core(core, now, linked, wants, |c, turn| c.notice(notice, turn));
+                        self.on_core(core, now, linked, wants, |coordinator, turn| {
+                            coordinator.notice(notice, turn);
+                            let horizon = turn.store.tombstone_horizon();
+                            turn.store.mark(coordinator.provenance(horizon));
+                        });
                     }
                 }
                 governor::GovernorEffect::Superseded { .. } => self.running = false,

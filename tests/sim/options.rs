@@ -34,6 +34,12 @@ pub enum Sabotage {
     HideMissedReplicas,
     /// Replicas are sent one key of a transaction only.
     SendHalfTransactions,
+    /// Data of any age is said to be current.
+    TrustOldData,
+    /// Nodes do not remember who else had data.
+    ForgetMembers,
+    /// A power cut takes acknowledged writes from every disk.
+    SyncNothing,
 }
 
 /// What a run is like.
@@ -71,6 +77,8 @@ pub struct Options {
     pub transactions: bool,
     /// Whether operators keep raising the quorums and taking that back.
     pub changes_quorums: bool,
+    /// Whether nodes start again with data of their former process, and the power fails now and then.
+    pub keeps_data: bool,
     pub keeps_hints: bool,
     pub compare_every: Duration,
     pub sabotage: Option<Sabotage>,
@@ -102,6 +110,7 @@ impl Options {
             forgets_early: random.random_range(0..6) == 0,
             transactions: false,
             changes_quorums: false,
+            keeps_data: false,
             keeps_hints: true,
             compare_every: Duration::from_secs(2),
             sabotage: None,
@@ -132,6 +141,9 @@ pub struct Figures {
     pub crashes: u64,
     /// Those while another node was dead, and replaced.
     pub crashes_beyond: u64,
+    pub power_cuts: u64,
+    /// Starts with data.
+    pub restored: u64,
     pub partitions: u64,
     pub pauses: u64,
     pub resets: u64,
@@ -169,6 +181,8 @@ impl Figures {
         self.transactions += other.transactions;
         self.crashes += other.crashes;
         self.crashes_beyond += other.crashes_beyond;
+        self.power_cuts += other.power_cuts;
+        self.restored += other.restored;
         self.partitions += other.partitions;
         self.pauses += other.pauses;
         self.resets += other.resets;

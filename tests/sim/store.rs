@@ -1,7 +1,8 @@
 //! The stores of the simulated nodes: naive ones or real shards, either of which may break a rule on
 //! purpose.
 
-use ringlane_cluster::record::{Content, Live, Record, RetentionTimes};
+use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster::store::{Merged, ReplicaStore, Scanned};
 use ringlane_cluster::version::Version;
 use ringlane_engine::store::{ShardStore, enable_tombstones};
@@ -14,11 +15,14 @@ use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
 use std::rc::Rc;
 
+use crate::journal::{Entry, Journal};
 use crate::options::Sabotage;
 
 pub struct SimStore {
     kind: Kind,
     sabotage: Option<Sabotage>,
+    /// If its node keeps its data.
+    pub journal: Option<Journal>,
 }
 
 enum Kind {
@@ -38,7 +42,25 @@ impl SimStore {
                 Kind::Shard(Box::new(shard))
             }
         };
-        Self { kind, sabotage }
+        Self { kind, sabotage, journal: None }
+    }
+
+    /// Saves the provenance of its records.
+    pub fn mark(&mut self, provenance: Option<Provenance>) {
+        provenance.into_iter().for_each(|provenance| self.note(Entry::Mark(Box::new(provenance))));
+    }
+
+    fn note(&mut self, entry: Entry) {
+        if let Some(journal) = &mut self.journal {
+            journal.0.push(entry);
+        }
+    }
+
+    fn note_record(&mut self, key: Key<'_>, now: Instant) {
+        if self.journal.is_some() {
+            let record = self.read(key, now).map(|record| RecordBuf::copied(&record));
+            self.note(Entry::Record(key.into(), record));
+        }
     }
 
     fn with<R>(&mut self, call: impl FnOnce(&mut dyn ReplicaStore) -> R) -> R {
@@ -85,6 +107,7 @@ impl ReplicaStore for SimStore {
         }
         let merged = self.with(|store| store.merge(key, record, now));
         self.drop_tombstone(key, now);
+        self.note_record(key, now);
         merged
     }
 
@@ -96,6 +119,7 @@ impl ReplicaStore for SimStore {
         now: Instant,
     ) {
         self.with(|store| store.roll_back(key, attempt, record, now));
+        self.note_record(key, now);
     }
 
     fn execute(
@@ -106,6 +130,9 @@ impl ReplicaStore for SimStore {
         response: &mut Vec<u8>,
     ) {
         self.with(|store| store.execute(request, version, now, response));
+        if version != Version::NONE {
+            self.note_record(request.full_key(), now);
+        }
     }
 
     fn scan(
@@ -120,6 +147,22 @@ impl ReplicaStore for SimStore {
 
     fn forget(&mut self, key: Key<'_>, version: Version) {
         self.with(|store| store.forget(key, version));
+        self.note_record(key, version.instant());
+    }
+
+    fn hold_tombstones(&mut self, since: Option<Instant>) {
+        self.with(|store| store.hold_tombstones(since));
+    }
+
+    fn bury_missing_keys(&mut self) {
+        self.with(|store| store.bury_missing_keys());
+    }
+
+    fn tombstone_horizon(&self) -> Instant {
+        match &self.kind {
+            Kind::Map(map) => map.tombstone_horizon(),
+            Kind::Shard(shard) => shard.tombstone_horizon(),
+        }
     }
 
     fn release_tombstones(&mut self, before: Instant) {
@@ -131,6 +174,7 @@ impl ReplicaStore for SimStore {
 
     fn flush(&mut self, databases: Databases, version: Version) {
         self.with(|store| store.flush(databases, version));
+        self.note(Entry::Flush(databases, version));
     }
 
     fn record_count(&self) -> u64 {
@@ -142,6 +186,7 @@ impl ReplicaStore for SimStore {
 
     fn clear(&mut self) {
         self.with(|store| store.clear());
+        self.note(Entry::Clear);
     }
 }
 

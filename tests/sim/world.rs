@@ -26,6 +26,7 @@ use crate::workload::{Kind, Workload};
 mod copies;
 mod faults;
 mod outages;
+mod restarts;
 mod size;
 mod starting;
 mod state;

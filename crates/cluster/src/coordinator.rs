@@ -79,6 +79,7 @@ mod key_queue;
 mod leases;
 mod newest;
 mod notices;
+mod old_data;
 mod on_demand_transfer;
 mod operation;
 mod operations;
@@ -217,6 +218,7 @@ pub struct Coordinator {
     latest_writes: LatestWrites,
     /// The newest version up to which any database is flushed.
     flushed: Version,
+    vouched: old_data::Vouched,
     transfers: RangeTransfers,
     range_source: RangeSource,
     anti_entropy: AntiEntropy,
@@ -287,6 +289,7 @@ impl Coordinator {
             trackers: Trackers::default(),
             latest_writes: LatestWrites::default(),
             flushed: Version::NONE,
+            vouched: old_data::Vouched::default(),
             transfers: RangeTransfers::new(hasher()),
             range_source: RangeSource::default(),
             anti_entropy: AntiEntropy::default(),
@@ -492,6 +495,7 @@ impl Coordinator {
             turn.store.flush(databases, version);
         }
         self.flushed = self.flushed.max(flushed.newest());
+        self.vouched.flushed.add(flushed);
         self.forget_copies();
     }
 

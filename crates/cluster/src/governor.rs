@@ -40,12 +40,16 @@ mod log_lines;
 mod names;
 mod outdated;
 mod rebalancing;
+mod refounding;
 mod replacing;
 mod replicated;
 mod report;
+mod restarting;
+mod returning;
 mod steering;
 #[cfg(test)]
 mod tests;
+mod vouching;
 
 pub use event::{GovernorEffect, GovernorEvent, LogLine, MemberStatus};
 use founding::Founding;
@@ -60,7 +64,9 @@ use outdated::Standing;
 use rebalancing::{Rebalancing, Status};
 use replicated::Reports;
 pub use report::Departure;
+use returning::Returning;
 pub use steering::SteeringRefusal;
+use vouching::Vouching;
 
 /// Interval at which the governor re-evaluates its goals and reports its status to the others.
 const ROUND_PERIOD: Duration = Duration::from_secs(1);
@@ -92,6 +98,10 @@ pub struct GovernorSettings {
     /// The copies of a member that has been dead for this long are made again on others, until it
     /// returns; `None` if it is only replaced when it is forgotten.
     pub replace_after: Option<Duration>,
+    /// How long hints are kept; tombstones live longer.
+    pub hint_age: Duration,
+    /// Whether a later process of this node may come back with its data.
+    pub keeps_data: bool,
     /// This node's weight on the ring.
     pub weight: u32,
     /// This node's zone; empty for none.
@@ -130,6 +140,8 @@ pub struct Governor {
     /// Deletions that arrived before this may be lost, on some core.
     tombstone_horizon: Instant,
     replicated: Reports,
+    returning: Returning,
+    vouching: Vouching,
     /// What is hot on this node, and in the whole cluster.
     hot_here: HotPoints,
     hot_anywhere: HotPoints,
@@ -173,6 +185,8 @@ impl Governor {
             standing: Standing::New,
             tombstone_horizon: Instant::default(),
             replicated: Reports::default(),
+            returning: Returning::default(),
+            vouching: Vouching::default(),
             hot_here: HotPoints::default(),
             hot_anywhere: HotPoints::default(),
             hot_list: HotList::default(),
@@ -259,6 +273,7 @@ impl Governor {
             }
             GovernorEvent::TombstonesLost { before } => {
                 self.tombstone_horizon = self.tombstone_horizon.max(before);
+                self.vouching.horizon = self.vouching.horizon.max(before);
             }
             GovernorEvent::Replicated(core, replicated) => self.core_replicated(core, replicated),
             GovernorEvent::Forget(node) => self.forget(node, now, effects),
@@ -308,7 +323,9 @@ impl Governor {
     /// Re-evaluates all goals, and reports this node's status.
     fn round(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
         self.round_at = now.after(ROUND_PERIOD);
+        self.watch_horizon(now, effects);
         self.found_cluster(now, effects);
+        self.vouch(now, effects);
         self.note_majority(now);
         self.update_gone(now);
         self.request_own_membership(now, effects);
@@ -334,7 +351,18 @@ impl Governor {
     fn own_entry(&self) -> RosterMember {
         let Identity { id, key, gossip, link, boot, .. } = self.identity().clone();
         let (weight, zone, rank) = (self.settings.weight, self.settings.zone.clone(), self.rank);
-        RosterMember { id, key, boot, weight, zone, rank, slot: 0, gossip, link }
+        RosterMember {
+            id,
+            key,
+            boot,
+            weight,
+            zone,
+            rank,
+            slot: 0,
+            gossip,
+            link,
+            data: self.own_data(),
+        }
     }
 
     fn is_in_roster(&self) -> bool {
@@ -387,14 +415,6 @@ impl Governor {
         assert!(!self.gone.contains(&(key, boot)), "whoever decides is there");
     }
 
-    fn send_status(&self, effects: &mut Vec<GovernorEffect>) {
-        let (stamp, epoch) =
-            self.consensus.roster().map_or((0, 0), |roster| (roster.digest(), roster.epoch));
-        let (settled, flushed) = (self.rebalancing.own_settled(), self.flushed);
-        let hot = &self.hot_here.to_bytes();
-        self.send_to_all(&NodeMessage::Status { stamp, epoch, settled, flushed, hot }, effects);
-    }
-
     fn send_to_all(&self, message: &NodeMessage<'_>, effects: &mut Vec<GovernorEffect>) {
         let mut bytes = Vec::new();
         message.write(&mut bytes);
@@ -436,7 +456,12 @@ impl Governor {
         if is_known || !self.is_rebalanced() {
             return;
         }
-        if self.rebalancing.announce(epoch) {
+        // A node that leaves with its data is not to drop it.
+        if !(self.leaving && self.settings.keeps_data) && self.rebalancing.announce(epoch) {
+            self.vouching.holds_tombstones = false;
+            if self.is_in_roster() {
+                self.returning.confirm();
+            }
             effects.push(GovernorEffect::Notice(GovernorNotice::Rebalanced(epoch)));
         }
         if self.leaving && !self.is_in_roster() && self.is_handed_over() {
@@ -465,6 +490,7 @@ impl Governor {
         effects: &mut Vec<GovernorEffect>,
     ) {
         match message {
+            NodeMessage::Consensus(ConsensusMessage::Chain(_)) if self.returning.is_alone() => {}
             NodeMessage::Consensus(message) => {
                 // A late message must not add a node that has left or is gone.
                 if let ConsensusMessage::RequestChange(RosterChange::Add(member)) = &message
@@ -480,6 +506,9 @@ impl Governor {
                 // It is reported again every second, so one that is merely early is not lost.
                 if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {
                     self.flush(&flushed, effects);
+                }
+                if epoch > 0 {
+                    self.member_heard(from, effects);
                 }
                 let (own_stamp, own_epoch) = self
                     .consensus
@@ -497,6 +526,10 @@ impl Governor {
                 self.announce_rebalanced(effects);
                 // It may have been the last one that this node waited for.
                 self.found_cluster(now, effects);
+            }
+            NodeMessage::Brings(brought) => self.note_brought(from, *brought),
+            NodeMessage::Horizon { lineage, before } => {
+                self.horizon_told((lineage, before), now, effects)
             }
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             NodeMessage::Replicated { since, until } => {
@@ -525,7 +558,10 @@ impl Governor {
             match effect {
                 ConsensusEffect::Send { to, message } => send_consensus(to, message, effects),
                 ConsensusEffect::Decided(roster) => self.decided(roster, now, effects),
-                ConsensusEffect::HistorySuperseded(_) => return self.restart_empty(now, effects),
+                ConsensusEffect::HistorySuperseded(_) => {
+                    let why = "another history of this cluster is longer: joining it without data";
+                    return self.restart_empty(why, now, effects);
+                }
             }
         }
         let (seen, decided) = (self.view.as_ref(), self.consensus.roster());
@@ -541,6 +577,7 @@ impl Governor {
             self.rebalancing.note_membership(roster.epoch);
         }
         log(effects, false, roster.epoch, roster.to_string());
+        self.admit_data(&roster, effects);
         match View::new(roster, self.settings.ring) {
             Ok(view) => {
                 let view = Arc::new(view);
@@ -551,33 +588,5 @@ impl Governor {
         }
         self.update_gone(now);
         self.round_at = now;
-    }
-
-    /// Another history of the cluster wins: this node joins it as if it had just been started.
-    fn restart_empty(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
-        let old = self.identity().clone();
-        let boot = Boot(now.as_millis().max(old.boot.0 + 1));
-        assert!(boot > old.boot, "what this node was promised as its former self is over");
-        let text = "another history of this cluster is longer: joining it without data".into();
-        log(effects, true, old.key.0, text);
-        let identity = Identity::new(&old.id, boot, old.gossip, old.link);
-        // Live nodes are found again through these.
-        let mut settings = self.settings.membership.clone();
-        settings.join = self.join_addresses();
-        let alive = self.known.values().filter(|known| known.alive);
-        settings.join.extend(alive.map(|known| known.identity.gossip));
-        self.membership = Membership::new(identity, &settings, self.seed.random());
-        self.consensus = RosterConsensus::new(old.key, boot, self.seed.random());
-        for (node, known) in std::mem::take(&mut self.known) {
-            liveness::unlink(node, &known.identity, effects);
-        }
-        self.link_loss_probes = LinkLossProbes::default();
-        self.view = None;
-        self.gone.clear();
-        self.rebalancing = Rebalancing::new(self.settings.core_count);
-        self.founding = None;
-        self.standing = Standing::New;
-        effects.push(GovernorEffect::Notice(GovernorNotice::RestartedEmpty(boot)));
-        self.gossip(MembershipEvent::Start, now, effects);
     }
 }

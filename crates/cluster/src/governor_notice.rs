@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::flushed::Flushed;
 use super::identity::{Boot, NodeKey};
+use super::provenance::Provenance;
 use super::view::View;
 use ringlane_types::time::Instant;
 
@@ -45,6 +46,8 @@ pub enum GovernorNotice {
     /// Others have taken this node's place and have all that it holds, which may have been deleted since: it is to
     /// be dropped. [`GovernorNotice::Flushed`] follows.
     Redundant,
+    /// This is to be saved with the node's data.
+    Vouched(Arc<Provenance>),
     /// Everything up to this is flushed.
     Flushed(Flushed),
     /// This node begins a new boot, without data or membership: another history of the cluster

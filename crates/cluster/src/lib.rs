@@ -25,6 +25,7 @@ pub mod membership;
 pub mod message;
 pub mod peers;
 pub mod promises;
+pub mod provenance;
 pub mod quorum;
 pub mod record;
 pub mod roster;

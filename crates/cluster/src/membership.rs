@@ -76,7 +76,7 @@ const ID_IN_USE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which a node without live members looks for one.
 const JOIN_PERIOD_ALONE: Duration = Duration::from_secs(1);
 /// Interval at which a node with members looks for those of `--join` that are not among them.
-const JOIN_PERIOD: Duration = Duration::from_secs(15);
+pub(crate) const JOIN_PERIOD: Duration = Duration::from_secs(15);
 
 const _: () = {
     assert!(

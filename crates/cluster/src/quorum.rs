@@ -115,6 +115,11 @@ impl Replication {
         self.replicas > 1 && self.write_quorum + self.read_quorum > self.replicas
     }
 
+    /// How many replicas hold every acknowledged write, whatever quorums have been agreed on.
+    pub(crate) const fn copies_at_least(self) -> usize {
+        self.write_quorum as usize
+    }
+
     /// Whether the replicas that answered a read, `read` of them, may be none of those that have
     /// acknowledged a write.
     pub(crate) const fn may_miss_writes(self, read: u8) -> bool {

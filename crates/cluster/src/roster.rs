@@ -19,6 +19,7 @@ use super::version::TieBreaker;
 use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
 };
+use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// No cluster takes this many decisions; a roster that claims to be later is not followed.
@@ -52,13 +53,52 @@ pub struct RosterMember {
     pub gossip: SocketAddr,
     /// Its address for connections of other nodes.
     pub link: SocketAddr,
+    /// What it said of its data when this boot was added.
+    pub data: MemberData,
+}
+
+/// How a member's data relates to its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberData {
+    /// It ends with the process.
+    Volatile,
+    /// A later process may come back with it.
+    Kept,
+    /// This process has come with data, which may have missed deletions since then.
+    Restored(Instant),
+}
+
+impl MemberData {
+    /// That of the nodes which found a cluster anew: no data is newer than theirs together.
+    pub(crate) const FOUNDING: Self = Self::Restored(Instant::from_millis(u64::MAX));
+
+    fn write(self, out: &mut impl Writer) {
+        match self {
+            Self::Volatile => out.put_u8(0),
+            Self::Kept => out.put_u8(1),
+            Self::Restored(since) => {
+                out.put_u8(2);
+                out.put_u64(since.as_millis());
+            }
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        match reader.u8()? {
+            0 => Ok(Self::Volatile),
+            1 => Ok(Self::Kept),
+            2 => Ok(Self::Restored(Instant::from_millis(reader.u64()?))),
+            _ => Err(CodecError::Unknown),
+        }
+    }
 }
 
 impl RosterMember {
     /// A member of weight 1, without zone and rank, that has one address for gossip and links.
     pub fn new(id: &str, boot: Boot, address: SocketAddr) -> Self {
         let (key, zone, gossip, link) = (NodeKey::of(id), Box::default(), address, address);
-        Self { id: id.into(), key, boot, weight: 1, zone, rank: 0, slot: 0, gossip, link }
+        let data = MemberData::Volatile;
+        Self { id: id.into(), key, boot, weight: 1, zone, rank: 0, slot: 0, gossip, link, data }
     }
 
     /// Whether others hold its keys until it returns.
@@ -98,6 +138,8 @@ pub struct Roster {
     pub epoch: u64,
     /// Digest of the previous roster; a random number for the first.
     pub parent: u64,
+    /// A random number of the first founding. A cluster that is founded anew with its data keeps it.
+    pub lineage: u64,
     /// The quorums in effect.
     pub quorums: AgreedQuorums,
     /// The first slot to try for the next member.
@@ -113,7 +155,32 @@ impl Roster {
         assert!(founder.key == NodeKey::of(&founder.id), "a member is known by its id");
         let members = vec![RosterMember { slot: 0, ..founder }];
         let quorums = AgreedQuorums::default();
-        Self { epoch: 1, parent: random, quorums, next_slot: 1, members, digest: 0 }.with_digest()
+        let (parent, lineage) = (random, random);
+        Self { epoch: 1, parent, lineage, quorums, next_slot: 1, members, digest: 0 }.with_digest()
+    }
+
+    /// The first roster of a cluster of this `lineage` that `founder` founds anew, together with `others`.
+    pub(crate) fn refounded(
+        founder: RosterMember,
+        others: Vec<RosterMember>,
+        lineage: u64,
+        random: u64,
+    ) -> Self {
+        let alone = Self::initial(founder, random);
+        let additions: Vec<_> = others.into_iter().map(RosterChange::Add).collect();
+        let all = alone.with(&additions).unwrap_or(alone);
+        Self { epoch: 1, parent: random, lineage, ..all }.with_digest()
+    }
+
+    /// The members that it adds to the roster `before` with data of an earlier process.
+    pub(crate) fn restored_after<'r>(
+        &'r self,
+        before: Option<&'r Self>,
+    ) -> impl Iterator<Item = &'r RosterMember> {
+        self.members.iter().filter(move |member| {
+            matches!(member.data, MemberData::Restored(_))
+                && before.map_or(self.epoch == 1, |before| !before.has(member.key, member.boot))
+        })
     }
 
     /// The members, sorted by id.
@@ -147,8 +214,9 @@ impl Roster {
             RosterChange::Add(wanted) => match self.member(wanted.key) {
                 Some(member) if member.id != wanted.id => true,
                 Some(member) => {
+                    let (slot, data) = (member.slot, member.data);
                     member.boot > wanted.boot
-                        || *member == RosterMember { slot: member.slot, ..wanted.clone() }
+                        || *member == RosterMember { slot, data, ..wanted.clone() }
                 }
                 None => self.members.len() >= NODES_MAX,
             },
@@ -182,12 +250,12 @@ impl Roster {
                 RosterChange::Add(wanted) => {
                     let old = next.members.iter().position(|member| member.key == wanted.key);
                     let former = old.map(|at| next.members.remove(at));
-                    let slot = match former {
-                        Some(member) if member.boot == wanted.boot => member.slot,
-                        _ => next.allocate_slot(),
+                    let (slot, data) = match former {
+                        Some(member) if member.boot == wanted.boot => (member.slot, member.data),
+                        _ => (next.allocate_slot(), wanted.data),
                     };
                     let place = next.members.partition_point(|member| member.id < wanted.id);
-                    next.members.insert(place, RosterMember { slot, ..wanted.clone() });
+                    next.members.insert(place, RosterMember { slot, data, ..wanted.clone() });
                 }
                 RosterChange::Replace { key, .. } => {
                     let mut members = next.members.iter_mut();
@@ -287,6 +355,7 @@ impl Roster {
             }
         }
         self.quorums.write_to(out);
+        out.put_u64(self.lineage);
     }
 
     /// Decodes one from a message; rejects rosters that cannot have been decided.
@@ -315,8 +384,9 @@ impl Roster {
             }
         };
         let members = (0..count).map(member).collect::<Result<Vec<_>, _>>()?;
-        let quorums = AgreedQuorums::read_from(reader)?;
-        let roster = Self { epoch, parent, quorums, next_slot, members, digest: 0 }.with_digest();
+        let (quorums, lineage) = (AgreedQuorums::read_from(reader)?, reader.u64()?);
+        let roster =
+            Self { epoch, parent, lineage, quorums, next_slot, members, digest: 0 }.with_digest();
         if roster.is_well_formed() { Ok(roster) } else { Err(CodecError::Unknown) }
     }
 }
@@ -334,7 +404,7 @@ impl fmt::Display for Roster {
 }
 
 impl RosterMember {
-    fn write(&self, out: &mut impl Writer) {
+    pub(crate) fn write(&self, out: &mut impl Writer) {
         out.put_short(self.id.as_bytes());
         out.put_u64(self.boot.0);
         out.put_u16(self.weight as u16);
@@ -343,19 +413,28 @@ impl RosterMember {
         out.put_address(self.link);
         out.put_short(self.zone.as_bytes());
         out.put_u64(self.rank);
+        self.data.write(out);
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let id = reader.text()?;
         let (boot, weight, slot) = (Boot(reader.u64()?), reader.u16()? as u32, reader.u16()?);
         let (gossip, link) = (reader.address()?, reader.address()?);
         let zone = std::str::from_utf8(reader.short()?).or(Err(CodecError::Unknown))?;
-        let rank = reader.u64()?;
+        let (rank, data) = (reader.u64()?, MemberData::read(reader)?);
         let are_short = id.len() <= NODE_ID_BYTES_MAX && zone.len() <= ZONE_BYTES_MAX;
         if !are_short || weight > ringlane_ring::WEIGHT_MAX || slot >= TieBreaker::SLOTS {
             return Err(CodecError::Unknown);
         }
-        Ok(Self { weight, zone: zone.into(), rank, slot, link, ..Self::new(id, boot, gossip) })
+        Ok(Self {
+            weight,
+            zone: zone.into(),
+            rank,
+            slot,
+            link,
+            data,
+            ..Self::new(id, boot, gossip)
+        })
     }
 }
 

@@ -150,6 +150,7 @@ impl RosterConsensus {
                 assert!(self.log.is_empty(), "a member founds no cluster");
                 self.adopt(Arc::new(Roster::initial(member, random)), now, effects);
             }
+            ConsensusEvent::Refound(roster) => self.adopt(Arc::new(roster), now, effects),
         }
     }
 
@@ -566,7 +567,7 @@ impl RosterConsensus {
     }
 
     /// Adopts the first chain, if it shows how this node became a member: the roster before that
-    /// names the previous holders of its ranges.
+    /// names the previous holders of its ranges, unless it is one of the founders.
     fn adopt_first_chain(
         &mut self,
         chain: &[Arc<Roster>],
@@ -575,8 +576,8 @@ impl RosterConsensus {
     ) {
         match chain.iter().position(|roster| roster.has(self.me, self.boot)) {
             None => {}
-            Some(0) if chain.len() < CHAIN_MAX => {}
-            Some(0) => {
+            Some(0) if chain[0].epoch > 1 && chain.len() < CHAIN_MAX => {}
+            Some(0) if chain[0].epoch > 1 => {
                 effects.push(ConsensusEffect::HistorySuperseded(chain[chain.len() - 1].clone()))
             }
             Some(_) => chain.iter().for_each(|roster| self.adopt(roster.clone(), now, effects)),

@@ -91,6 +91,17 @@ pub trait ReplicaStore {
     /// Tombstones that arrived before `before` are at all replicas, and may be dropped.
     fn release_tombstones(&mut self, _before: Instant) {}
 
+    /// No tombstone expires or is released that was there at this time, until that is taken back by `None`.
+    fn hold_tombstones(&mut self, _since: Option<Instant>) {}
+
+    /// From now on a deletion leaves a tombstone even if it finds nothing to delete.
+    fn bury_missing_keys(&mut self) {}
+
+    /// Scans show all deletions that arrived after this.
+    fn tombstone_horizon(&self) -> Instant {
+        Instant::default()
+    }
+
     /// Removes everything in `databases` up to `version`, for good: it is refused if offered again.
     fn flush(&mut self, databases: Databases, version: Version);
 

@@ -152,6 +152,11 @@ impl VersionClock {
         debug_assert!(self.last >= version.logical(), "what is issued next is newer");
     }
 
+    /// The time and counter of the newest version that was issued or observed.
+    pub(crate) fn newest(&self) -> Version {
+        Version(self.last << TIE_BREAKER_BITS)
+    }
+
     /// How many versions from elsewhere were too far ahead to be observed.
     pub fn refused(&self) -> u64 {
         self.refused

@@ -7,13 +7,18 @@
 //! acknowledged there is seen, and that no quorum of the old set can act independently of the new
 //! one (a holder that answers has left the old roster for good). Then the node counts as a full
 //! replica for that key.
+//!
+//! Nodes that come with data of an earlier process may hold keys of any range. Where nobody else need have these, at a
+//! founding and without strict quorums, the transfer is an *exchange*: every member copies all its ranges from them.
 
 use std::sync::Arc;
 
+use arrayvec::ArrayVec;
+
 use super::identity::{Boot, NodeKey};
 use super::quorum::Replication;
-use super::roster::{Roster, RosterMember};
-use ringlane_ring::{NodeIndex, Point, REPLICAS_MAX, Replicas, Ring, RingError, RingParameters};
+use super::roster::{Roster, RosterChange, RosterMember};
+use ringlane_ring::{NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters};
 
 /// A roster and the ring of its members. A [`NodeIndex`] of the ring is a position among the
 /// members.
@@ -87,19 +92,21 @@ pub enum Source {
 /// The ranges assigned to this node by one roster, and how much of them has arrived.
 #[derive(Clone, Debug)]
 pub struct RangeTransfer {
-    /// The previous view.
+    /// The previous view; in an exchange, one of all nodes that may have data.
     pub before: Arc<View>,
     /// The view that assigned the ranges.
     pub after: Arc<View>,
     /// Progress, by position among the previous members.
     pub sources: Vec<Source>,
+    /// Whether it is an exchange.
+    pub is_exchange: bool,
 }
 
 /// The previous holders of a key's point.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Holders {
     /// Their positions in the previous view.
-    pub nodes: Replicas,
+    pub nodes: ArrayVec<NodeIndex, REPLICAS_MAX>,
     /// How many of them must have been copied for the point to be complete.
     pub needed: usize,
     /// How many have.
@@ -107,6 +114,41 @@ pub struct Holders {
 }
 
 impl RangeTransfer {
+    /// That of the ranges which `after` assigns to a node and `before` does not.
+    pub fn new(before: Arc<View>, after: Arc<View>) -> Self {
+        let sources = vec![Source::Missing; before.roster().members().len()];
+        Self { before, after, sources, is_exchange: false }
+    }
+
+    /// What this boot of `me` has to copy when `after` follows `before`, if anything.
+    pub(crate) fn between(
+        before: Option<Arc<View>>,
+        after: &Arc<View>,
+        (me, boot): (NodeKey, Boot),
+        replication: Replication,
+    ) -> Option<Self> {
+        let former = before.as_ref().map(|before| &**before.roster());
+        let restored: Vec<_> = after.roster().restored_after(former).map(|it| it.key).collect();
+        let gains = before.clone().map(|before| Self::new(before, after.clone()));
+        let gains = gains.filter(|transfer| transfer.share(me, boot) > 0.0);
+        let is_needless = restored.is_empty() || before.is_some() && replication.is_strict();
+        if is_needless || !after.roster().has(me, boot) {
+            return gains;
+        }
+        let has_left = |member: &&RosterMember| after.roster().member(member.key).is_none();
+        let left = former.map_or(&[][..], Roster::members).iter().filter(has_left);
+        let left: Vec<_> = left.cloned().map(RosterChange::Add).collect();
+        let all = after.roster().with(&left);
+        let all = all.and_then(|all| View::new(Arc::new(all), after.ring().parameters()).ok());
+        let all = all.map_or_else(|| after.clone(), Arc::new);
+        let source = |member: &RosterMember| {
+            let is_needed = gains.is_some() || restored.contains(&member.key);
+            if is_needed && member.key != me { Source::Missing } else { Source::Copied }
+        };
+        let sources = all.roster().members().iter().map(source).collect();
+        Some(Self { before: all, after: after.clone(), sources, is_exchange: true })
+    }
+
     /// The epoch of the roster that assigned the ranges.
     pub fn epoch(&self) -> u64 {
         self.after.epoch()
@@ -114,19 +156,25 @@ impl RangeTransfer {
 
     /// Whether this roster assigned `point` to this node.
     pub fn concerns(&self, me: NodeKey, boot: Boot, point: Point) -> bool {
-        self.after.holds(me, boot, point) && !self.before.holds(me, boot, point)
+        self.after.holds(me, boot, point)
+            && (self.is_exchange || !self.before.holds(me, boot, point))
     }
 
     /// The previous holders of `point`.
     pub(crate) fn holders(&self, point: Point, replication: Replication) -> Holders {
         assert!(self.sources.len() == self.before.roster().members().len(), "one for each member");
-        let nodes = self.before.ring().replicas(point);
+        let ring = self.before.ring();
+        let nodes: ArrayVec<_, REPLICAS_MAX> = match self.is_exchange {
+            // Whoever has replaced or stood in for a replica comes soon after it.
+            true => ring.walk(point).take(self.sources.len().min(REPLICAS_MAX)).collect(),
+            false => ring.replicas(point).iter().copied().collect(),
+        };
         let count = |state| {
             let is = |node: &&NodeIndex| self.sources[node.0 as usize] == state;
             nodes.iter().filter(is).count()
         };
         let (copied, gone) = (count(Source::Copied), count(Source::Gone));
-        let wanted = if replication.is_strict() {
+        let wanted = if replication.is_strict() && !self.is_exchange {
             replication.copies_needed(nodes.len()).max(1)
         } else {
             nodes.len()
@@ -139,6 +187,9 @@ impl RangeTransfer {
 
     /// Whether it is complete on the whole ring.
     pub fn is_complete(&self, me: NodeKey, boot: Boot, replication: Replication) -> bool {
+        if self.is_exchange {
+            return !self.sources.contains(&Source::Missing);
+        }
         self.points().all(|point| {
             let holders = self.holders(point, replication);
             holders.copied >= holders.needed || !self.concerns(me, boot, point)
@@ -232,7 +283,7 @@ mod tests {
     fn a_newcomer_lacks_what_it_gained_until_enough_holders_were_copied() {
         let (before, after) = views(&["a", "b", "c", "e"], "d", 1);
         let (me, boot) = (NodeKey::of("d"), Boot(1));
-        let mut transfer = RangeTransfer { before, after, sources: vec![Source::Missing; 4] };
+        let mut transfer = RangeTransfer::new(before, after);
         let gained: Vec<Point> =
             transfer.points().filter(|p| transfer.concerns(me, boot, *p)).collect();
         assert!(!gained.is_empty());
@@ -253,7 +304,7 @@ mod tests {
     #[test]
     fn a_restarted_node_lacks_everything_it_held() {
         let (before, after) = views(&["a", "b", "c"], "b", 2);
-        let transfer = RangeTransfer { before, after, sources: vec![Source::Missing; 3] };
+        let transfer = RangeTransfer::new(before, after);
         assert!(transfer.points().all(|point| transfer.concerns(NodeKey::of("b"), Boot(2), point)));
         assert!(transfer.points().all(|point| !transfer.concerns(
             NodeKey::of("a"),
@@ -265,7 +316,7 @@ mod tests {
     #[test]
     fn holders_that_are_gone_for_good_are_not_waited_for() {
         let (before, after) = views(&["a", "b", "c"], "b", 2);
-        let mut transfer = RangeTransfer { before, after, sources: vec![Source::Missing; 3] };
+        let mut transfer = RangeTransfer::new(before, after);
         let (me, boot) = (NodeKey::of("b"), Boot(2));
         // Our own earlier boot is gone; both others are still needed for two of three.
         transfer.sources[1] = Source::Gone;

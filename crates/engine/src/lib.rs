@@ -55,6 +55,7 @@ mod output;
 mod perform;
 mod prefixes;
 mod progress;
+mod provenance;
 mod quantum;
 mod serve;
 pub mod store;

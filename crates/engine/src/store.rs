@@ -159,6 +159,18 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.release_tombstones(before);
     }
 
+    fn hold_tombstones(&mut self, since: Option<Instant>) {
+        self.shard.hold_tombstones(since);
+    }
+
+    fn bury_missing_keys(&mut self) {
+        self.shard.bury_missing_keys();
+    }
+
+    fn tombstone_horizon(&self) -> Instant {
+        self.shard.tombstone_horizon()
+    }
+
     fn record_count(&self) -> u64 {
         self.shard.record_count()
     }

@@ -176,6 +176,8 @@ pub(crate) struct Transactions {
     is_closed: bool,
     /// When flushes of databases are due. Only the first core has any.
     noted_flushes: BTreeMap<Database, Instant>,
+    /// In a cluster, up to when the records were current when the snapshot under way was begun.
+    saved_until: Option<Instant>,
     /// Databases that have changed places.
     databases: DatabaseMap,
     /// No client may flush.
@@ -191,6 +193,7 @@ impl Transactions {
             performing: VecDeque::new(),
             is_closed: false,
             noted_flushes: BTreeMap::new(),
+            saved_until: None,
             databases: DatabaseMap::default(),
             forbids_flushes: false,
         }

@@ -336,7 +336,10 @@ impl Shard {
 
     /// Notes a flush.
     pub(super) fn note_flush(&mut self, databases: Databases, version: Option<u64>) {
-        self.saving.iter_mut().for_each(|saving| saving.note_flush(databases));
+        // A flush up to a version is saved as that, since newer records outlive it.
+        if let (Some(saving), None) = (&mut self.saving, version) {
+            saving.note_flush(databases);
+        }
         self.hiding.iter_mut().for_each(|hiding| hiding.note_flush(databases));
         if let Some(feed) = &mut self.feed {
             feed.noted.push(Noted::Flush { databases, version });

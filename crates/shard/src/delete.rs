@@ -17,6 +17,7 @@ impl Shard {
         let has_room = delete.empty.is_none() || self.make_index_room(request.hash, now);
         let Ok((entry, head)) = self.find_settled(request, now) else {
             self.counters.delete_misses += 1;
+            self.bury_missing(request, now);
             return Response::NotFound;
         };
         if delete.compare.is_some_and(|cas| cas != head.version || cas == 0) {

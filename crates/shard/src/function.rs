@@ -184,6 +184,7 @@ impl Shard {
     ) -> Response<'_> {
         let Some((_, head)) = found else {
             self.counters.delete_misses += 1;
+            self.bury_missing(request, now);
             return Response::Miss;
         };
         self.counters.delete_hits += 1;

@@ -41,6 +41,7 @@ mod pages;
 mod prefetch;
 mod record;
 mod removal;
+mod saved_records;
 mod saving;
 mod sizes;
 mod slab;

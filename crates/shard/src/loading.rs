@@ -13,7 +13,7 @@ use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::data::DataWriter;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Get, Operation, Request, Response, Store, StoreMode};
-use ringlane_types::time::Instant;
+use ringlane_types::time::{Deadline, Instant};
 
 /// Longest idle time that an item is given: half of what its access time can hold.
 const IDLE_SECONDS_MAX: u32 = 180 * 86_400;
@@ -79,6 +79,10 @@ impl Shard {
             self.remove_record(key, hash);
             return LoadOutcome::Done;
         };
+        if self.has_tombstones() && self.load_beside_values((key, hash), saved, now) {
+            let has_expired = saved.deadline.is_past(now) && saved.deadline != Deadline::PAST;
+            return if has_expired { LoadOutcome::Expired } else { LoadOutcome::Done };
+        }
         if saved.is_first {
             self.remove_record(key, hash);
         } else if self.find_settled(&request, now).is_err() {
@@ -100,6 +104,7 @@ impl Shard {
         self.run_deferred_free();
         self.clear();
         self.note_unknown_changes();
+        self.forget_records();
         self.reset_counters();
         self.set_change_count(0);
     }
@@ -120,7 +125,7 @@ impl Shard {
     pub(super) fn raise_versions(&mut self, next_version: u64, now: Instant) {
         let changes = self.change_count();
         let least = next_version.max(now.as_millis() * VERSIONS_PER_MILLISECOND);
-        self.next_cas += least.saturating_sub(self.next_cas).next_multiple_of(self.cas_step);
+        self.next_cas += least.saturating_sub(self.next_cas).next_multiple_of(self.cas_step.max(1));
         self.set_change_count(changes);
     }
 

@@ -296,13 +296,14 @@ impl Shard {
     }
 
     /// A tombstone as a record; `None` if it is flushed or may be dropped.
-    fn deletion(
+    pub(super) fn deletion(
         &self,
         hash: KeyHash,
         Tombstone { version, until }: Tombstone,
         now: Instant,
     ) -> Option<StoredRecord<'_>> {
-        let used = until.before(self.tombstones.as_ref()?.policy.lifetime);
+        let tombstones = self.tombstones.as_ref()?;
+        let (used, now) = (until.before(tombstones.policy.lifetime), tombstones.time(now));
         let record = StoredRecord { version, item: None, used, value_type: ValueType::String };
         (until > now && version > self.flush.upto(hash.database())).then_some(record)
     }

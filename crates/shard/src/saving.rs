@@ -53,6 +53,8 @@ pub(super) struct Saving {
     /// Deletions of passed keys whose item has gone, perhaps to be replaced.
     removed: Vec<u8>,
     has_overflowed: bool,
+    /// Tombstones that arrived before this are left out.
+    horizon: Instant,
     summary: CoreSummary,
 }
 
@@ -108,9 +110,15 @@ impl Saving {
 impl Shard {
     /// Begins a snapshot, in the place of one that is under way.
     pub fn begin_save(&mut self) {
-        assert!(!self.has_tombstones(), "a snapshot has no place for tombstones");
         self.end_save();
-        (self.saving, self.is_watched) = (Some(Box::default()), true);
+        let saving = Saving { horizon: self.horizon_to_save(), ..Saving::default() };
+        (self.saving, self.is_watched) = (Some(Box::new(saving)), true);
+    }
+
+    /// The snapshot under way has all deletions that arrived after this, and before it was begun.
+    pub fn saved_horizon(&self) -> Instant {
+        let left_out = self.saving.as_ref().map(|saving| saving.horizon);
+        left_out.unwrap_or_default().max(self.tombstone_horizon())
     }
 
     /// Ends the snapshot, if there is one, and tells what has been written.
@@ -147,7 +155,9 @@ impl Shard {
         let mut removed = mem::take(&mut saving.removed);
         for record in SavedRecords::new(&removed) {
             let key = record.expect("it was written here").key;
-            if self.find_alive(key, now).is_none() {
+            if self.find_alive(key, now).is_none()
+                && !self.save_tombstone(key, &mut saving.summary, out, now)
+            {
                 saving.put_deletion(key, out);
             }
         }
@@ -199,10 +209,12 @@ impl Shard {
         let memory = self.slab.memory();
         let (bucket, bits) = self.index.bucket_with((saving.position as u32).reverse_bits());
         saving.position += END >> bits;
+        self.save_tombstones((bucket, saving.horizon), &mut saving.summary, out, now);
         self.index.visit_bucket(memory, bucket, |item| prefetch(&memory[item::offset(item)]));
         self.index.visit_bucket(memory, bucket, |item| {
             let head = Head::read(memory, item);
             if !self.is_alive(&head, now) {
+                self.save_tombstone(head.full_key(memory), &mut saving.summary, out, now);
                 return;
             }
             let is_short = head.chain(memory).is_none() && head.value_bytes(memory) <= SHORT_BYTES;
@@ -248,7 +260,9 @@ impl Shard {
         // A key that is replaced again and again counts as stored meanwhile, or the snapshot might never end.
         let is_wanted = state != CollectionState::Torn && is_replaced != Some(true);
         let Some(head) = self.find_alive(key, now).filter(|_| is_wanted) else {
-            saving.put_deletion(key, out);
+            if !self.save_tombstone(key, &mut saving.summary, out, now) {
+                saving.put_deletion(key, out);
+            }
             return None;
         };
         if self.type_of(&head) != ValueType::String
@@ -301,6 +315,9 @@ impl Shard {
         });
         saved.is_last = next.is_none();
         summary.count(&saved, out.len() - start);
+        if saved.is_last {
+            self.save_token((head, saved), summary, out);
+        }
         next
     }
 

@@ -41,6 +41,10 @@ pub(super) struct Tombstones {
     pub table: Table,
     /// Those that were to be kept no longer than this may go at once.
     released: Instant,
+    /// For them it is this time, as long as they are held.
+    held_at: Option<Instant>,
+    /// Whether a deletion that finds nothing leaves one.
+    buries_missing: bool,
 }
 
 impl Tombstones {
@@ -52,7 +56,12 @@ impl Tombstones {
         now: Instant,
     ) -> Option<Tombstone> {
         let until = (self.policy.written)(version).max(received).after(self.policy.lifetime);
-        (until > now).then_some(Tombstone { version, until })
+        (until > self.time(now)).then_some(Tombstone { version, until })
+    }
+
+    /// The time by which they expire.
+    pub(super) fn time(&self, now: Instant) -> Instant {
+        self.held_at.unwrap_or(now)
     }
 }
 
@@ -66,7 +75,9 @@ impl Shard {
         assert_eq!(self.index.len(), 0, "records are kept from the first on");
         self.flush.is_versioned = true;
         let (table, released) = (Table::new(policy.bytes_max), Instant::default());
-        self.tombstones = Some(Box::new(Tombstones { policy, table, released }));
+        let tombstones =
+            Tombstones { policy, table, released, held_at: None, buries_missing: false };
+        self.tombstones = Some(Box::new(tombstones));
         self.cas_step = 0;
     }
 
@@ -81,6 +92,38 @@ impl Shard {
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.released = before.after(tombstones.policy.lifetime);
         }
+    }
+
+    /// No tombstone that was there at this time expires or is released, until that is taken back by `None`.
+    pub fn hold_tombstones(&mut self, since: Option<Instant>) {
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.held_at = since.map(|since| tombstones.time(since));
+        }
+    }
+
+    /// From now on a deletion leaves a tombstone even if it finds nothing.
+    pub fn bury_missing_keys(&mut self) {
+        self.tombstones.iter_mut().for_each(|tombstones| tombstones.buries_missing = true);
+    }
+
+    /// A deletion has found nothing.
+    pub(super) fn bury_missing(&mut self, request: &Request<'_>, now: Instant) {
+        if self.tombstones.as_ref().is_some_and(|tombstones| tombstones.buries_missing) {
+            self.put_tombstone(request.key, request.hash, self.next_cas, now);
+        }
+    }
+
+    /// When the newest tombstone was written that has found no room while records were loaded. These do not count for
+    /// [`Shard::tombstone_horizon`] any more, which would take them for new.
+    pub fn take_unloaded_tombstones(&mut self) -> Instant {
+        let written = |kept: &mut Tombstones| (kept.policy.written)(kept.table.take_keyless());
+        self.tombstones.as_deref_mut().map_or(Instant::default(), written)
+    }
+
+    /// A snapshot that is begun now is to have the deletions that arrived after this.
+    pub(super) fn horizon_to_save(&self) -> Instant {
+        let horizon = |kept: &Tombstones| kept.table.surplus_until().before(kept.policy.lifetime);
+        self.tombstones.as_deref().map_or(Instant::default(), horizon)
     }
 
     /// Scans show all deletions that arrived after this.
@@ -166,7 +209,7 @@ impl Shard {
     /// Forgets tombstones whose time is over or that are released, one for each of `budget`.
     pub(super) fn expire_tombstones(&mut self, now: Instant, budget: &mut u32) {
         if let Some(tombstones) = &mut self.tombstones {
-            tombstones.table.expire(now.max(tombstones.released), budget);
+            tombstones.table.expire(tombstones.time(now.max(tombstones.released)), budget);
             self.make_way_for_tombstones();
         }
     }

@@ -124,11 +124,14 @@ impl ClusterDriver {
             ring: config.ring(),
             replication: config.replication,
             replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
+            hint_age: config.hint_age_max,
+            keeps_data: node.config.snapshots.is_some(),
             weight: config.weight,
             zone: config.zone.as_str().into(),
             core_count: node.config.core_count(),
         };
-        let governor = Governor::new(identity, settings, crate::server::random_seed());
+        let mut governor = Governor::new(identity, settings, crate::server::random_seed());
+        node.recovered.take().into_iter().for_each(|provenance| governor.restore(provenance));
         let (deadline_moved_sender, deadline_moves) = local_channel::new_bounded(1);
         let driver = Rc::new(Self {
             node,

@@ -92,6 +92,7 @@ impl Keeper {
                 "{left_out} items of {path} exceed --memory, --max-item-size or --databases"
             ));
         }
+        manifest.files.iter().for_each(|file| node.recovered.add(&file.summary.provenance));
         let left_out = left_out + evicted;
         log::log!(
             if left_out > 0 { log::Level::Warn } else { log::Level::Info },

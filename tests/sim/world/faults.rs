@@ -47,11 +47,13 @@ impl World {
                 self.trace(|| "the network is whole".into());
                 self.network.heal();
             }
+            6 if self.options.keeps_data && self.is_healthy() => self.cut_power(),
             6..8 if spare > 0 && self.nodes[at].running && self.may_lose_one() => {
                 self.trace(|| format!("n{at} crashes"));
                 self.figures.crashes += 1;
                 self.figures.crashes_beyond += u64::from(!self.is_healthy());
                 self.end(at);
+                self.tear_journals(at);
                 // Long enough to be replaced, if nodes are.
                 let away_max = if self.options.replace_after.is_some() { 45_000 } else { 15_000 };
                 let after = Duration::from_millis(self.random.random_range(100..away_max));

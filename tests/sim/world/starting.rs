@@ -10,6 +10,7 @@ use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSetting
 use ringlane_cluster::governor::{GovernorEvent, GovernorSettings};
 use ringlane_cluster::identity::Boot;
 use ringlane_cluster::membership::{MembershipSettings, Terms};
+use ringlane_cluster::record::RetentionTimes;
 use ringlane_ring::RingParameters;
 use ringlane_types::hash::HashSecret;
 
@@ -50,6 +51,8 @@ impl World {
                 ring,
                 replication,
                 replace_after: self.options.replace_after,
+                hint_age: RetentionTimes::default().hint,
+                keeps_data: self.options.keeps_data,
                 weight: 1,
                 zone: self.zone_of(at),
                 core_count: self.options.cores as usize,
@@ -59,6 +62,8 @@ impl World {
             sabotage: self.options.sabotage,
             shards: self.options.shards,
         });
+        let former = self.nodes.get_mut(at).into_iter().flat_map(|node| &mut node.cores);
+        let journals = former.filter_map(|core| core.store.journal.take()).collect();
         if at == self.nodes.len() {
             self.nodes.push(node);
             self.links.push(HashSet::new());
@@ -69,6 +74,9 @@ impl World {
             self.wake_at[at] = None;
         }
         self.trace(|| format!("n{at} starts as {boot:?}"));
+        if self.options.keeps_data {
+            self.load(at, journals);
+        }
         self.tell(at, GovernorEvent::Start);
     }
 

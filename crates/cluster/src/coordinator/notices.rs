@@ -9,6 +9,7 @@ use super::super::store::ReplicaStore;
 use super::super::version::TieBreaker;
 use super::super::view::View;
 use super::duties::Duties;
+use super::old_data::Vouched;
 use super::operation::{Ending, Step};
 use super::phase::Phase;
 use super::topology::Meeting;
@@ -28,12 +29,17 @@ impl Coordinator {
             }
             GovernorNotice::Rebalanced(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
+                    turn.store.hold_tombstones(None);
                     let Duties { transfers, mut shared, .. } = self.duties();
                     transfers.begin_sweep(&mut shared);
                 }
             }
             GovernorNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
-            GovernorNotice::Redundant => turn.store.clear(),
+            GovernorNotice::Redundant => {
+                turn.store.clear();
+                self.vouched = Vouched::default();
+            }
+            GovernorNotice::Vouched(provenance) => self.vouched.provenance = Some(provenance),
             GovernorNotice::Flushed(flushed) => self.flush(&flushed, turn),
             GovernorNotice::RestartedEmpty(boot) => self.restart_empty(boot, turn),
         }
@@ -48,6 +54,7 @@ impl Coordinator {
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
         self.lose_track(None, turn.effects);
+        self.expect_old_data(&view, turn);
         let Self { topology, .. } = self;
         let member = view.roster().member(topology.me);
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {

@@ -6,7 +6,7 @@
 //! key is remembered, so that a busy one is not fetched for every request.
 //!
 //! Where availability comes before strictness, former holders that are away are not waited for, and
-//! records already here are answered without asking anybody.
+//! records already here are answered without asking anybody, unless old data is being exchanged.
 
 use super::super::link::Peer;
 use super::super::message::Message;
@@ -80,7 +80,10 @@ impl Coordinator {
         if self.transfers.has_fetched(self.hash(key)) {
             return false;
         }
-        self.settings.replication.is_strict() || turn.held(key).is_none()
+        let mut transfers = self.topology.placement.iter().flat_map(|it| &it.transfers);
+        self.settings.replication.is_strict()
+            || turn.held(key).is_none()
+            || transfers.any(|transfer| transfer.is_exchange)
     }
 
     /// Asks the former holders of the oldest view that has not been handled.

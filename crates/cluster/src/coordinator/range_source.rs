@@ -48,9 +48,13 @@ impl RangeSource {
         let Some(placement) = &shared.topology.placement else { return };
         let incomplete = placement.transfers.iter().any(|transfer| transfer.epoch() < epoch);
         let Some(facts) = shared.topology.facts(from.node) else { return };
-        if placement.view.epoch() < epoch || incomplete {
+        let is_outlived =
+            shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon());
+        if placement.view.epoch() < epoch || incomplete || is_outlived {
             return;
         }
+        let is_exchange = shared.topology.restored_with(epoch, shared.topology.me).is_some()
+            && !shared.settings.replication.is_strict();
         let change = shared.topology.change_of(epoch);
         if let Some((before, after)) = change {
             assert!(before.epoch() < after.epoch() && after.epoch() == epoch);
@@ -63,7 +67,8 @@ impl RangeSource {
             let point = placement.view.ring().point_of(&key);
             match change {
                 Some((before, after)) => {
-                    after.holds(from.node, boot, point) && !before.holds(from.node, boot, point)
+                    after.holds(from.node, boot, point)
+                        && (is_exchange || !before.holds(from.node, boot, point))
                 }
                 None => placement.view.holds(from.node, boot, point),
             }

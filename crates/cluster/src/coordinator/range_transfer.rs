@@ -374,6 +374,9 @@ impl RangeTransfers {
             pull.under_way && part == (epoch, from.node, from.core, cursor)
         };
         let Some(at) = self.pulls.iter().position(expected) else { return };
+        if shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon()) {
+            return;
+        }
         for message in Messages::new(merges) {
             let Ok(Ok(Message::Merge { key, record, .. })) = message.map(Message::read) else {
                 shared.counters.malformed += 1;

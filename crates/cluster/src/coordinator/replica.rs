@@ -31,6 +31,9 @@ impl Coordinator {
                     self.act(from, message, turn);
                 }
             }
+            Message::Fetch { epoch, .. }
+                if self.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon()) => {
+            }
             Message::Fetch { operation, epoch, key } => {
                 if self.view().is_none_or(|view| view.epoch() < epoch)
                     || self.grants.delay_transfer(Some(key), turn.now)

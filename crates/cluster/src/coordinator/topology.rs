@@ -7,7 +7,8 @@ use super::super::identity::{Boot, NodeKey};
 use super::super::link::{Peer, PeerFacts};
 use super::super::peers::Peers;
 use super::super::quorum::Replication;
-use super::super::view::{Placement, RangeTransfer, Source, View};
+use super::super::roster::MemberData;
+use super::super::view::{Placement, RangeTransfer, View};
 use super::{HISTORY_MAX, Members};
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
@@ -95,15 +96,11 @@ impl Topology {
         if self.history.len() > HISTORY_MAX {
             self.history.pop_front();
         }
-        let mut transfers = Vec::new();
-        if let Some(Placement { view: before, transfers: former }) = self.placement.take() {
-            transfers = former;
-            let sources = vec![Source::Missing; before.roster().members().len()];
-            let transfer = RangeTransfer { before, after: view.clone(), sources };
-            if transfer.share(self.me, self.boot) > 0.0 {
-                transfers.push(Arc::new(transfer));
-            }
-        }
+        let (before, transfers) = self.placement.take().map(|it| (it.view, it.transfers)).unzip();
+        let mut transfers = transfers.unwrap_or_default();
+        let transfer =
+            RangeTransfer::between(before, &view, (self.me, self.boot), self.replication);
+        transfers.extend(transfer.map(Arc::new));
         assert!(transfers.is_sorted_by_key(|transfer| transfer.epoch()), "the oldest comes first");
         let latest = transfers.last().map_or(0, |transfer| transfer.epoch());
         assert!(latest <= view.epoch(), "nothing is copied for a view to come");
@@ -118,6 +115,20 @@ impl Topology {
         let before = after.checked_sub(1)?;
         debug_assert!(self.history.iter().is_sorted_by_key(|view| view.epoch()));
         Some((&self.history[before], &self.history[after]))
+    }
+
+    /// If the roster of `epoch` has added `node` with old data: since when that may have missed deletions.
+    pub(super) fn restored_with(&self, epoch: u64, node: NodeKey) -> Option<Instant> {
+        let (before, after) = self.change_of(epoch)?;
+        let member = after.roster().member(node)?;
+        let MemberData::Restored(since) = member.data else { return None };
+        (!before.roster().has(node, member.boot)).then_some(since)
+    }
+
+    /// Whether the data that `node` has brought in `epoch` is older than a store whose tombstones begin at `horizon`.
+    /// Nothing is exchanged with it then: it will soon hear of that horizon, and drop its data.
+    pub(super) fn has_outlived(&self, epoch: u64, node: NodeKey, horizon: Instant) -> bool {
+        self.restored_with(epoch, node).is_some_and(|since| since < horizon)
     }
 
     /// Whether this node alone holds the keys at `point`, and all of them have been copied.

@@ -12,6 +12,7 @@ use rand::RngExt;
 
 use super::log_lines::log;
 use super::{Governor, GovernorEffect, Known};
+use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
 use ringlane_types::time::Instant;
 
@@ -48,6 +49,8 @@ enum Obstacle {
     Missing(Vec<String>),
     /// Fewer nodes than a write quorum have met.
     TooFew { needed: usize, met: usize, missing: Vec<String> },
+    /// These nodes have data of the cluster that is to be founded anew.
+    Unreturned(Vec<String>),
     /// Of the nodes that have met, the one with the lowest address founds the cluster.
     NotFirst(Arc<str>),
 }
@@ -68,6 +71,9 @@ impl fmt::Display for Obstacle {
                 "{met} of at least {needed} nodes have met: waiting for an answer from {}",
                 if missing.is_empty() { "more nodes".into() } else { missing.join(", ") }
             ),
+            Obstacle::Unreturned(nodes) => {
+                write!(text, "waiting for {}, which held data of this cluster", nodes.join(", "))
+            }
             Obstacle::NotFirst(id) => write!(text, "waiting for {id} to found it"),
         }
     }
@@ -94,7 +100,10 @@ impl Governor {
             return;
         }
         let Some(mut founding) = self.founding.take() else { return };
-        founding.obstacle = self.obstacle(now, founding.started);
+        founding.obstacle = self.obstacle(now, founding.started).or_else(|| {
+            let awaited = self.awaited_members(now, founding.started);
+            (!awaited.is_empty()).then_some(Obstacle::Unreturned(awaited))
+        });
         if founding.obstacle.is_some() {
             founding.ready_since = None;
         } else {
@@ -113,7 +122,15 @@ impl Governor {
         assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
         let (member, random) = (self.own_entry(), self.seed.random());
         log(effects, false, member.key.0, format!("founding a cluster as {}", member.id));
-        self.agree(ConsensusEvent::FoundCluster { member, random }, now, effects);
+        let Some(heritage) = self.heritage(now) else {
+            return self.agree(ConsensusEvent::FoundCluster { member, random }, now, effects);
+        };
+        self.vouching.horizon = self.vouching.horizon.max(heritage.horizon);
+        self.flush(&heritage.flushed, effects);
+        let own = heritage.founders.iter().find(|founder| founder.key == member.key).cloned();
+        let roster =
+            Roster::refounded(own.unwrap_or(member), heritage.founders, heritage.lineage, random);
+        self.agree(ConsensusEvent::Refound(roster), now, effects);
     }
 
     /// Why this node belongs to no cluster yet; `None` once it knows of one.
@@ -177,7 +194,7 @@ impl Governor {
         goes_first.then(|| Obstacle::NotFirst(first.identity.id.clone()))
     }
 
-    fn living(&self) -> impl Iterator<Item = &Known> {
+    pub(super) fn living(&self) -> impl Iterator<Item = &Known> {
         self.known.values().filter(|known| known.alive)
     }
 

@@ -61,6 +61,7 @@ impl Governor {
         {
             unlink(node, &former.identity, effects);
             self.rebalancing.forget(node);
+            self.returning.others.remove(&node);
         }
         log(effects, false, node.0, format!("node {} is alive at {address}", identity.id));
         self.remember(node, Known { identity, alive: true, since: now });
@@ -88,6 +89,7 @@ impl Governor {
             let Some(forgotten) = gone.map(|(key, _)| *key) else { return };
             self.known.remove(&forgotten);
             self.rebalancing.forget(forgotten);
+            self.returning.others.remove(&forgotten);
         }
         assert!(node == known.identity.key, "a node is known by its key");
         self.known.insert(node, known);

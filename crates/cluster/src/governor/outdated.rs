@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use super::log_lines::log;
 use super::{Governor, GovernorEffect, Known};
-use crate::governor_notice::GovernorNotice;
 use crate::roster::{RosterChange, RosterMember};
 use ringlane_types::time::Instant;
 
 /// A member may have missed deletions for this long before it was declared dead.
-const UNNOTICED_MAX: Duration = Duration::from_secs(10);
+pub(super) const UNNOTICED_MAX: Duration = Duration::from_secs(10);
 /// How long a forgotten node waits to hear from all members.
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -80,7 +79,7 @@ impl Governor {
                 self.standing = Standing::Member;
                 return true;
             }
-            Standing::New => return true,
+            Standing::New => return !self.returning.is_unjudged(),
             Standing::Member => now,
             Standing::Forgotten(since) => since,
         };
@@ -97,8 +96,7 @@ impl Governor {
         let text = format!("the others have forgotten this node: joining them {how}");
         log(effects, true, self.identity().key.0, text);
         if is_redundant {
-            effects.push(GovernorEffect::Notice(GovernorNotice::Redundant));
-            effects.push(GovernorEffect::Notice(GovernorNotice::Flushed(self.flushed)));
+            self.drop_data(effects);
         }
         self.standing = Standing::New;
         true

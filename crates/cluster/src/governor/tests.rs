@@ -59,6 +59,8 @@ impl World {
             ring,
             replication: self.replication,
             replace_after: Some(Duration::from_secs(10)),
+            hint_age: Duration::from_secs(600),
+            keeps_data: false,
             weight: 1,
             core_count: 1,
             zone: Default::default(),
@@ -531,7 +533,7 @@ fn a_node_that_joins_another_history_misses_nobody_of_its_own() {
     world.run(40);
     let governor = &mut world.nodes[b].governor;
     assert_eq!(governor.gone.len(), 1, "nobody can decide to remove it");
-    governor.restart_empty(world.now, &mut Vec::new());
+    governor.restart_empty("another history wins", world.now, &mut Vec::new());
     assert!(governor.gone.is_empty() && governor.roster().is_none());
     // Whoever is missed must be a member, which is asserted.
     world.run(5);

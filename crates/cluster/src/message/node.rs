@@ -1,6 +1,8 @@
 //! Messages between whole nodes: consensus, status, and data movement.
 
 use super::super::flushed::Flushed;
+use super::super::provenance::Provenance;
+use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
 use ringlane_types::key::Key;
@@ -103,6 +105,15 @@ pub enum NodeMessage<'b> {
         /// Its end.
         until: Instant,
     },
+    /// The sender has no cluster, and data of an earlier process. With the entry that it would have on a roster.
+    Brings(Box<(RosterMember, Provenance)>),
+    /// How old the data of a node may be that returns to the sender's cluster.
+    Horizon {
+        /// The cluster's [lineage](super::super::roster::Roster::lineage).
+        lineage: u64,
+        /// Tombstones that arrived before this may be missing.
+        before: Instant,
+    },
     /// Clients of the sender keep values: tell it for a while of changes of keys that it does not hold.
     Track,
     /// Answer to [`NodeMessage::Track`], for each change.
@@ -200,6 +211,15 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 11);
                 [since, until].into_iter().for_each(|time| out.put_u64(time.as_millis()));
             }
+            NodeMessage::Brings(brought) => {
+                out.put_u8(NODE_TAGS + 14);
+                brought.0.write(out);
+                brought.1.write(out);
+            }
+            NodeMessage::Horizon { lineage, before } => {
+                out.put_u8(NODE_TAGS + 15);
+                [*lineage, before.as_millis()].into_iter().for_each(|number| out.put_u64(number));
+            }
             NodeMessage::Track => out.put_u8(NODE_TAGS + 12),
             NodeMessage::Changed { key } => {
                 out.put_u8(NODE_TAGS + 13);
@@ -261,6 +281,14 @@ impl<'b> NodeMessage<'b> {
             12 => NodeMessage::Track,
             13 => {
                 NodeMessage::Changed { key: (reader.left() > 0).then(|| reader.key()).transpose()? }
+            }
+            14 => {
+                let member = RosterMember::read(&mut reader)?;
+                NodeMessage::Brings(Box::new((member, Provenance::read(&mut reader)?)))
+            }
+            15 => {
+                let (lineage, before) = (reader.u64()?, Instant::from_millis(reader.u64()?));
+                NodeMessage::Horizon { lineage, before }
             }
             _ => return Err(CodecError::Unknown),
         };

@@ -27,6 +27,8 @@ pub enum ConsensusEvent {
         /// A number no other founder uses.
         random: u64,
     },
+    /// This node founds a cluster anew, with this first roster.
+    Refound(Roster),
 }
 
 /// An effect of an event.

@@ -12,6 +12,9 @@ impl Engine {
     /// Appends the records of the next slice of a snapshot that the shard has begun. False after the last one.
     /// If the core `has_stopped`, a collection that a command has left half changed is left out.
     pub fn save_slice(&mut self, out: &mut Vec<u8>, now: Instant, has_stopped: bool) -> bool {
+        if self.transactions.saved_until.is_none() {
+            self.transactions.saved_until = Some(self.current_until(now));
+        }
         let transactions = &self.transactions;
         let here = transactions.performing.iter().chain(&transactions.locking);
         let unfinished = here.filter(|it| it.unfinished.is_some()).map(|it| {
@@ -28,7 +31,9 @@ impl Engine {
 
     /// Ends the snapshot, if there is one, and tells what belongs into its manifest.
     pub fn end_save(&mut self) -> Option<CoreSummary> {
+        let (until, horizon) = (self.transactions.saved_until.take(), self.shard.saved_horizon());
         let mut summary = self.shard.end_save()?;
+        summary.provenance = self.provenance_as_of(until.unwrap_or_default(), horizon);
         for stored in Database::all() {
             summary.shown[stored.index()] = self.databases().shown(stored);
         }

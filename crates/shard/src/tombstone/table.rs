@@ -60,6 +60,10 @@ pub(crate) struct Table {
     len: u64,
     /// The latest time until which a tombstone that has lost its key was to be kept.
     keyless_until: Instant,
+    /// The newest version among those.
+    keyless_version: u64,
+    /// Bytes of keys that have been taken for items that had expired when they were loaded.
+    expired_bytes: usize,
 }
 
 impl Table {
@@ -80,6 +84,8 @@ impl Table {
             key_end: 0,
             len: 0,
             keyless_until: Instant::default(),
+            keyless_version: 0,
+            expired_bytes: 0,
         }
     }
 
@@ -91,6 +97,33 @@ impl Table {
     /// Tombstones that were to be kept no longer than this may be missing from scans, or altogether.
     pub(super) fn keyless_until(&self) -> Instant {
         self.keyless_until
+    }
+
+    /// The newest version that has lost its key. From now on it is as if none had.
+    pub(super) fn take_keyless(&mut self) -> u64 {
+        self.keyless_until = Instant::default();
+        std::mem::take(&mut self.keyless_version)
+    }
+
+    /// Those that are to be kept longer than this take at most three quarters of such a table, so that they fit again
+    /// when they are spread over the cores anew.
+    pub(super) fn surplus_until(&self) -> Instant {
+        let keyed = self.end - self.first_keyed;
+        let oldest = (keyed > 0).then(|| self.key_start(self.slot(self.first_keyed)));
+        let key_bytes = oldest.map_or(1, |start| self.key_end - start);
+        let fit = (keyed * self.keys.len() as u64 / key_bytes).min(self.slots_max) * 3 / 4;
+        if keyed <= fit {
+            return self.keyless_until;
+        }
+        let last = self.slot(self.end - 1 - fit);
+        Instant::from_millis(last.until_and_length >> 16).max(self.keyless_until)
+    }
+
+    /// Whether there is room for an item that has expired when it is loaded. These have a fifth of the table, so that
+    /// they displace no deletion; the others are as if they had been evicted.
+    pub(crate) fn takes_expired(&mut self, key_bytes: usize) -> bool {
+        self.expired_bytes += key_bytes.max(self.keys.len() / self.slots_max as usize);
+        self.expired_bytes <= self.keys.len() / 5
     }
 
     pub(crate) fn get(&self, hash: KeyHash) -> Option<Tombstone> {
@@ -253,6 +286,7 @@ impl Table {
     fn drop_key(&mut self) {
         if let Some(tombstone) = self.slot(self.first_keyed).tombstone() {
             self.keyless_until = self.keyless_until.max(tombstone.until);
+            self.keyless_version = self.keyless_version.max(tombstone.version);
         }
         self.first_keyed += 1;
     }

@@ -1,0 +1,64 @@
+//! A core's part in data that outlives its process: what is saved with it, and what holds while it is compared.
+
+use std::sync::Arc;
+
+use super::super::flushed::Flushed;
+use super::super::provenance::Provenance;
+use super::super::roster::MemberData;
+use super::super::store::ReplicaStore;
+use super::super::view::View;
+use super::{Coordinator, Effects, Turn};
+use ringlane_types::time::Instant;
+
+/// What a core knows of the origin of its records.
+#[derive(Debug, Default)]
+pub(super) struct Vouched {
+    /// By the governor's last word, or as it was loaded.
+    pub provenance: Option<Arc<Provenance>>,
+    /// The governor hears of flushes later than the cores.
+    pub flushed: Flushed,
+}
+
+impl Coordinator {
+    /// The store has been filled with data of this provenance. Comes before all notices.
+    pub fn restore<S: ReplicaStore, O: Effects>(
+        &mut self,
+        provenance: &Provenance,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        assert!(self.view().is_none(), "data is loaded before the node is a member");
+        self.clock.pass(provenance.version_bound());
+        for (databases, version) in provenance.flushed.iter() {
+            turn.store.flush(databases, version);
+        }
+        turn.store.hold_tombstones(Some(turn.now));
+        self.vouched.provenance = Some(Arc::new(provenance.clone()));
+    }
+
+    /// What is to be saved with the records of a store that lacks tombstones before `horizon`. `None` if this node
+    /// keeps no data, or has none.
+    pub fn provenance(&self, horizon: Instant) -> Option<Provenance> {
+        let mut provenance = Provenance::clone(self.vouched.provenance.as_ref()?);
+        provenance.horizon = provenance.horizon.max(horizon);
+        provenance.flushed.add(&self.vouched.flushed);
+        provenance.newest = provenance.newest.max(self.clock.newest());
+        Some(provenance)
+    }
+
+    /// Has the store keep what members with old data must be told, as `view` is about to take effect.
+    pub(super) fn expect_old_data<S: ReplicaStore, O: Effects>(
+        &self,
+        view: &View,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let roster = view.roster();
+        if roster.restored_after(self.view().map(|before| &**before.roster())).next().is_some() {
+            turn.store.hold_tombstones(Some(turn.now));
+        }
+        // Without quorums, a key that is not found may be with a node that is away.
+        let may_return = roster.members().iter().any(|member| member.data != MemberData::Volatile);
+        if may_return && !self.settings.replication.is_strict() {
+            turn.store.bury_missing_keys();
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! A cluster that has been stopped as a whole is founded anew, with the data that its nodes bring.
+//!
+//! The newest data names the former members. A strict cluster waits for so many of them that every acknowledged write
+//! is among their data. All whose data is fit are on the first roster together, and copy their ranges from each other
+//! before they answer for a key, so it does not matter which of them held it last. Others join as any node that returns.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Governor;
+use crate::flushed::Flushed;
+use crate::membership::JOIN_PERIOD;
+use crate::provenance::Provenance;
+use crate::roster::{MemberData, RosterMember};
+use ringlane_types::time::Instant;
+
+/// Former members that can be done without are waited for this long.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+const _: () = assert!(PATIENCE.as_secs() > JOIN_PERIOD.as_secs(), "a cluster that lives finds it");
+
+/// What nodes without a cluster have brought, as far as it can be used together.
+#[derive(Debug)]
+pub(super) struct Heritage {
+    pub lineage: u64,
+    pub horizon: Instant,
+    pub flushed: Flushed,
+    /// The nodes whose data is fit.
+    pub founders: Vec<RosterMember>,
+    /// The former members whose data is not among that.
+    lacking: Vec<Arc<str>>,
+}
+
+impl Heritage {
+    /// `None` if nothing was brought.
+    fn of(mut brought: Vec<(&RosterMember, &Provenance)>) -> Option<Self> {
+        let count = |lineage| brought.iter().filter(|(_, data)| data.lineage == lineage).count();
+        let rank = |data: &&Provenance| Reverse((count(data.lineage), data.current_until));
+        let newest = brought.iter().map(|(_, data)| *data).min_by_key(rank)?;
+        brought.retain(|(_, data)| data.lineage == newest.lineage);
+        // A node that was cut off has lost no tombstones of that time: it never had them.
+        let horizons = brought.iter().map(|(_, data)| data.horizon.min(data.current_until));
+        let (horizon, mut flushed) = (horizons.max()?, Flushed::NOTHING);
+        for (_, data) in &brought {
+            flushed.add(&data.flushed);
+        }
+        brought.retain(|(_, data)| data.current_until >= horizon);
+        let is_lacking = |id: &&Arc<str>| brought.iter().all(|(_, data)| data.node != **id);
+        let lacking = newest.members.iter().filter(is_lacking).cloned().collect();
+        let founder = |(member, _): &(&RosterMember, _)| RosterMember {
+            data: MemberData::FOUNDING,
+            ..(*member).clone()
+        };
+        let founders = brought.iter().map(founder).collect();
+        Some(Self { lineage: newest.lineage, horizon, flushed, founders, lacking })
+    }
+}
+
+impl Governor {
+    /// What this node and the living others have brought.
+    pub(super) fn heritage(&self, now: Instant) -> Option<Heritage> {
+        let entry = self.own_entry();
+        let own = self.vouching.provenance.as_ref().map(|data| (&entry, data));
+        let others = self.returning.others.values().map(|(member, data)| (member, data));
+        let others =
+            others.filter(|(member, data)| self.is_boot_alive(member) && !data.is_ahead_of(now));
+        Heritage::of(own.into_iter().chain(others).collect())
+    }
+
+    /// The former members that are waited for, by a node that was `started` then.
+    pub(super) fn awaited_members(&self, now: Instant, started: Instant) -> Vec<String> {
+        let Some(Heritage { lacking, .. }) = self.heritage(now) else { return Vec::new() };
+        let replication = self.settings.replication;
+        let is_needed = replication.is_strict() && lacking.len() >= replication.copies_at_least();
+        let patience = if is_needed { self.settings.membership.forget_after } else { PATIENCE };
+        let is_away = |id: &&Arc<str>| {
+            **id != self.identity().id && self.living().all(|known| known.identity.id != **id)
+        };
+        let away = lacking.iter().filter(is_away).filter(|_| now.since(started) < patience);
+        away.map(|id| id.to_string()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::provenance::tests::provenance;
+    use crate::roster::tests::member;
+
+    /// The founders, and the former members whose data is lacking.
+    fn outcome(brought: &[Provenance]) -> (String, String) {
+        let members: Vec<_> = brought.iter().map(|data| member(&data.node, 2)).collect();
+        let heritage = Heritage::of(members.iter().zip(brought).collect()).unwrap();
+        (heritage.founders.iter().map(|it| &*it.id).collect(), heritage.lacking.concat())
+    }
+
+    #[test]
+    fn the_newest_data_names_the_members() {
+        let first = provenance("a", &["a", "b", "c", "d"], 0, 100);
+        let last = provenance("b", &["b", "c"], 0, 200);
+        assert_eq!(outcome(&[first, last]), ("ab".into(), "c".into()));
+    }
+
+    #[test]
+    fn data_from_before_the_tombstones_of_another_is_left_out() {
+        let all = ["a", "b", "c"];
+        let brought = [("a", 0, 100), ("b", 101, 200), ("c", 50, 101)];
+        let brought = brought.map(|(id, horizon, until)| provenance(id, &all, horizon, until));
+        assert_eq!(outcome(&brought), ("bc".into(), "a".into()));
+    }
+
+    #[test]
+    fn a_node_that_ran_on_alone_does_not_outdate_the_others() {
+        let all = ["a", "b"];
+        let brought = [provenance("a", &all, 900, 100), provenance("b", &all, 0, 200)];
+        assert_eq!(outcome(&brought), ("ab".into(), String::new()));
+    }
+
+    #[test]
+    fn the_cluster_of_most_nodes_is_continued() {
+        let all = ["a", "b", "c"];
+        let foreign = Provenance { lineage: 8, ..provenance("a", &["a"], 800, 900) };
+        let brought = [foreign, provenance("b", &all, 0, 100), provenance("c", &all, 0, 100)];
+        assert_eq!(outcome(&brought), ("bc".into(), "a".into()));
+    }
+}

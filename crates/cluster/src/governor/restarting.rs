@@ -1,0 +1,50 @@
+//! A new boot within the same process, for a node whose data must not be used any more.
+
+use rand::RngExt;
+
+use super::link_loss_probes::LinkLossProbes;
+use super::log_lines::log;
+use super::outdated::Standing;
+use super::rebalancing::Rebalancing;
+use super::{Governor, GovernorEffect, liveness};
+use crate::governor_notice::GovernorNotice;
+use crate::identity::{Boot, Identity};
+use crate::membership::{Membership, MembershipEvent};
+use crate::roster_consensus::RosterConsensus;
+use ringlane_types::time::Instant;
+
+impl Governor {
+    /// This node joins its cluster as if it had just been started, for this reason.
+    pub(super) fn restart_empty(
+        &mut self,
+        why: &str,
+        now: Instant,
+        effects: &mut Vec<GovernorEffect>,
+    ) {
+        let old = self.identity().clone();
+        let boot = Boot(now.as_millis().max(old.boot.0 + 1));
+        assert!(boot > old.boot, "what this node was promised as its former self is over");
+        log(effects, true, old.key.0, why.into());
+        let identity = Identity::new(&old.id, boot, old.gossip, old.link);
+        // Live nodes are found again through these.
+        let mut settings = self.settings.membership.clone();
+        settings.join = self.join_addresses();
+        let alive = self.known.values().filter(|known| known.alive);
+        settings.join.extend(alive.map(|known| known.identity.gossip));
+        self.membership = Membership::new(identity, &settings, self.seed.random());
+        self.consensus = RosterConsensus::new(old.key, boot, self.seed.random());
+        for (node, known) in std::mem::take(&mut self.known) {
+            liveness::unlink(node, &known.identity, effects);
+        }
+        self.link_loss_probes = LinkLossProbes::default();
+        self.view = None;
+        self.gone.clear();
+        self.rebalancing = Rebalancing::new(self.settings.core_count);
+        self.founding = None;
+        self.standing = Standing::New;
+        (self.returning, self.vouching) = Default::default();
+        effects.push(GovernorEffect::Notice(GovernorNotice::RestartedEmpty(boot)));
+        effects.push(GovernorEffect::Notice(GovernorNotice::Flushed(self.flushed)));
+        self.gossip(MembershipEvent::Start, now, effects);
+    }
+}

@@ -1,0 +1,190 @@
+//! A node that starts with data of an earlier process: whether it may keep it.
+//!
+//! It asks to join only when a member has told it the cluster's lineage and horizon, and drops the data first if it is
+//! of another cluster or older than the horizon. Its entry on the roster says how old it is, and it copies its ranges like
+//! any new boot: newer values and tombstones then beat what it has brought, before it answers for a key. Tombstones do
+//! not expire meanwhile. If they are lost all the same, the others send it nothing more, and it starts again without data.
+//!
+//! Where there is no cluster to join, see `refounding`.
+
+use std::collections::BTreeMap;
+
+use super::log_lines::{log, send_consensus};
+use super::outdated::UNNOTICED_MAX;
+use super::{Governor, GovernorEffect};
+use crate::governor_notice::GovernorNotice;
+use crate::identity::NodeKey;
+use crate::message::NodeMessage;
+use crate::provenance::Provenance;
+use crate::roster::{MemberData, Roster, RosterMember};
+use crate::roster_consensus::ConsensusMessage;
+use ringlane_types::time::Instant;
+
+/// What a governor knows of old data.
+#[derive(Debug, Default)]
+pub(super) struct Returning {
+    own: OldData,
+    /// Other nodes that have some, and no cluster.
+    pub others: BTreeMap<NodeKey, (RosterMember, Provenance)>,
+}
+
+/// What has become of this node's old data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum OldData {
+    /// There is none, or it has been compared.
+    #[default]
+    None,
+    /// No member has been heard, so it knows of no later flush.
+    Alone,
+    /// It waits for the horizon, or for a roster that names this node as a founder.
+    Unjudged,
+    /// It is kept, and has to be told of all deletions since then.
+    Comparing(Instant),
+}
+
+impl Returning {
+    /// Whether this node has data that has not been compared.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.own != OldData::None
+    }
+
+    /// Whether it has data and does not know yet if it may keep it.
+    pub(super) fn is_unjudged(&self) -> bool {
+        matches!(self.own, OldData::Alone | OldData::Unjudged)
+    }
+
+    /// Whether it has data, and must hear the status of a member before it serves.
+    pub(super) fn is_alone(&self) -> bool {
+        self.own == OldData::Alone
+    }
+
+    /// Whether another node is waiting with data.
+    pub(super) fn has_met_any(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    /// All members have what is theirs, this node among them.
+    pub(super) fn confirm(&mut self) {
+        self.own = OldData::None;
+    }
+}
+
+impl Governor {
+    /// The cores have loaded data of this provenance. Comes before [`super::GovernorEvent::Start`].
+    pub fn restore(&mut self, provenance: Provenance) {
+        assert!(self.founding.is_none() && self.view.is_none(), "data is loaded before the start");
+        self.returning.own = OldData::Alone;
+        self.vouching.provenance = Some(provenance);
+        self.vouching.holds_tombstones = true;
+    }
+
+    /// What this node's entry on the roster is to say of its data.
+    pub(super) fn own_data(&self) -> MemberData {
+        match self.returning.own {
+            OldData::Comparing(since) => MemberData::Restored(since),
+            _ if self.settings.keeps_data => MemberData::Kept,
+            _ => MemberData::Volatile,
+        }
+    }
+
+    /// What this node tells the others of its data, as long as it has no cluster.
+    pub(super) fn recollection(&self) -> Option<NodeMessage<'static>> {
+        let provenance = self.vouching.provenance.as_ref()?;
+        let brought = || NodeMessage::Brings(Box::new((self.own_entry(), provenance.clone())));
+        self.roster().is_none().then(brought)
+    }
+
+    /// Another node says what it brings.
+    pub(super) fn note_brought(&mut self, from: NodeKey, brought: (RosterMember, Provenance)) {
+        if brought.0.key == from && !brought.0.is_replaced() && self.is_boot_alive(&brought.0) {
+            self.returning.others.insert(from, brought);
+        }
+    }
+
+    /// A member has sent its status, with the flushes that it knows of.
+    pub(super) fn member_heard(&mut self, member: NodeKey, effects: &mut Vec<GovernorEffect>) {
+        self.returning.others.remove(&member);
+        if self.returning.is_unjudged() {
+            self.returning.own = OldData::Unjudged;
+            // This node may be one of its founders.
+            send_consensus(member, ConsensusMessage::RequestChain { digest: 0 }, effects);
+        }
+    }
+
+    /// A member says that tombstones before `horizon` may be missing in the cluster of this `lineage`.
+    pub(super) fn horizon_told(
+        &mut self,
+        (lineage, horizon): (u64, Instant),
+        now: Instant,
+        effects: &mut Vec<GovernorEffect>,
+    ) {
+        let is_ahead = horizon > now.after(self.settings.membership.clocks_differ_max);
+        if is_ahead || self.roster().is_some_and(|roster| roster.lineage != lineage) {
+            return;
+        }
+        self.vouching.horizon = self.vouching.horizon.max(horizon);
+        let unjudged = self.vouching.provenance.as_ref().filter(|_| self.returning.is_unjudged());
+        let Some(provenance) = unjudged else { return };
+        let since = provenance.current_until.before(UNNOTICED_MAX);
+        if provenance.lineage != lineage {
+            self.refuse_data("it is of another cluster", effects);
+        } else if since < self.vouching.horizon {
+            let age = now.since(provenance.current_until).as_secs();
+            let why =
+                format!("it is {age} s old, and the others no longer know all deletions since");
+            self.refuse_data(&why, effects);
+        } else {
+            self.keep_data(since, effects);
+        }
+        self.round_at = now;
+    }
+
+    /// `roster` is about to take effect. If it makes this node a member, its data is kept only if it says so.
+    pub(super) fn admit_data(&mut self, roster: &Roster, effects: &mut Vec<GovernorEffect>) {
+        let before = self.view.as_ref().map(|view| &**view.roster());
+        self.vouching.holds_tombstones |= roster.restored_after(before).next().is_some();
+        let own = roster.member(self.identity().key).filter(|it| it.boot == self.identity().boot);
+        match own.filter(|_| self.returning.is_unconfirmed()).map(|own| own.data) {
+            Some(MemberData::Restored(since)) => self.keep_data(since, effects),
+            Some(_) => self.refuse_data("that of the other nodes has overtaken it", effects),
+            None => {}
+        }
+    }
+
+    /// Starts again without data if tombstones have been lost that it has yet to be compared with.
+    pub(super) fn watch_horizon(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
+        let OldData::Comparing(since) = self.returning.own else { return };
+        let is_foreign = (self.roster().zip(self.vouching.provenance.as_ref()))
+            .is_some_and(|(roster, provenance)| roster.lineage != provenance.lineage);
+        if since < self.vouching.horizon || is_foreign {
+            let why =
+                "dropping the data that was loaded: the others no longer know all deletions since";
+            self.restart_empty(why, now, effects);
+        }
+    }
+
+    fn keep_data(&mut self, since: Instant, effects: &mut Vec<GovernorEffect>) {
+        let was_unjudged = self.returning.is_unjudged();
+        self.returning.own = OldData::Comparing(since);
+        if !was_unjudged {
+            return;
+        }
+        let flushed = self.vouching.provenance.as_ref().expect("it has data").flushed;
+        self.flush(&flushed, effects);
+        let text = "keeping the data that was loaded, to be compared with the others".into();
+        log(effects, false, self.identity().key.0, text);
+    }
+
+    fn refuse_data(&mut self, why: &str, effects: &mut Vec<GovernorEffect>) {
+        let text = format!("dropping the data that was loaded: {why}");
+        log(effects, true, self.identity().key.0, text);
+        self.drop_data(effects);
+    }
+
+    /// Has the cores drop all their records.
+    pub(super) fn drop_data(&mut self, effects: &mut Vec<GovernorEffect>) {
+        (self.returning.own, self.vouching.provenance) = (OldData::None, None);
+        effects.push(GovernorEffect::Notice(GovernorNotice::Redundant));
+        effects.push(GovernorEffect::Notice(GovernorNotice::Flushed(self.flushed)));
+    }
+}

@@ -1,0 +1,70 @@
+//! What the cores of a cluster's node have loaded, until it joins its cluster.
+//!
+//! Whatever loads records (a snapshot, the log, memory that has survived) notes their provenance here. Each core then
+//! takes it over, and when the last one has, the cluster driver starts and hands it to the governor.
+
+use std::sync::{Mutex, MutexGuard};
+
+use ringlane_cluster::provenance::Provenance;
+use ringlane_engine::Engine;
+use ringlane_types::time::Instant;
+use ringlane_types::wire::Reader;
+
+/// The provenance of all that a node has loaded.
+#[derive(Debug, Default)]
+pub(super) struct Recovered(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    provenance: Option<Provenance>,
+    /// Why the data cannot be used in any cluster.
+    fault: Option<&'static str>,
+    cores_done: usize,
+}
+
+impl Recovered {
+    /// Records have been loaded that were saved with these bytes of [`Engine::provenance`].
+    pub(super) fn add(&self, bytes: &[u8]) {
+        let mut state = self.state();
+        let all = match (Provenance::read(&mut Reader::new(bytes)), state.provenance.take()) {
+            (Ok(added), Some(before)) => before.and(&added),
+            (added, _) => added.ok(),
+        };
+        if all.is_none() {
+            state.fault = Some("it was not saved by a member of a cluster");
+        }
+        state.provenance = all;
+    }
+
+    /// A core has loaded all that it will. It drops that if it cannot be used.
+    pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
+        let mut state = self.state();
+        let State { provenance, fault, cores_done } = &mut *state;
+        if *cores_done == 0 && provenance.as_ref().is_some_and(|it| it.is_ahead_of(now)) {
+            *fault = Some("it was saved by a clock that was more than 30 s ahead of this one");
+        }
+        provenance.take_if(|_| fault.is_some());
+        if provenance.is_none() && engine.shard.record_count() > 0 {
+            let why = fault.unwrap_or("it is not known which cluster it is of");
+            log::warn!(kind = "members"; "dropping the data that was loaded: {why}");
+        }
+        let unloaded = engine.shard.take_unloaded_tombstones();
+        provenance.iter_mut().for_each(|it| it.horizon = it.horizon.max(unloaded));
+        engine.restore(provenance.as_ref(), now);
+        *cores_done += 1;
+    }
+
+    /// Whether so many cores have finished.
+    pub(super) fn is_finished(&self, core_count: usize) -> bool {
+        self.state().cores_done == core_count
+    }
+
+    /// The provenance of what the cores hold, once they have finished.
+    pub(super) fn take(&self) -> Option<Provenance> {
+        self.state().provenance.take()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("a panic ends the process")
+    }
+}

@@ -1,0 +1,195 @@
+//! Nodes that are restarted with their snapshots: one, one after the other, and all.
+
+use std::net::Ipv4Addr;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use crate::THREE_COPIES;
+use crate::deletions::{churn, each};
+use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
+
+const KEYS: u32 = 600;
+
+/// A directory for the data of a test's nodes, removed when dropped.
+struct Disks(PathBuf);
+
+impl Disks {
+    fn new(name: &str) -> Self {
+        let name = format!("restarts-{name}-{}", std::process::id());
+        Self(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name))
+    }
+
+    /// A node that is not started yet, with its own directory after each of `flags` that ends in `-dir`.
+    fn node(&self, id: &str, ip: Ipv4Addr, join: &[Ipv4Addr], flags: &[&str]) -> Node {
+        let (directory, mut all) = (self.0.join(id), vec!["-m", "64", "-t", "1"]);
+        std::fs::create_dir_all(&directory).expect("it is ours");
+        for flag in flags {
+            all.push(flag);
+            all.extend(directory.to_str().filter(|_| flag.ends_with("-dir")));
+        }
+        let join: Vec<_> = join.iter().map(|ip| format!("{ip}:{CLUSTER_PORT}")).collect();
+        all.extend(join.iter().flat_map(|address| ["--join", address]));
+        Node::new_at(ip, &[], id, None, &all)
+    }
+
+    /// A cluster of such nodes that know of each other, which holds all keys.
+    fn cluster(&self, count: usize, flags: &[&str]) -> Option<Cluster> {
+        let all: Vec<_> = (0..count).map(|_| loopback()).collect();
+        let nodes = (0..count).map(|at| self.node(&format!("n{at}"), all[at], &all, flags));
+        let cluster = Cluster::of(nodes.collect())?;
+        set(&cluster.nodes[0], 0..KEYS, "old");
+        Some(cluster)
+    }
+}
+
+impl Drop for Disks {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+fn strict<'f>(flags: &[&'f str]) -> Vec<&'f str> {
+    [&THREE_COPIES[..], flags].concat()
+}
+
+fn set(node: &Node, keys: Range<u32>, value: &str) {
+    let request = |key| format!("set key:{} 0 0 3\r\n{value}\r\n", keys.start + key);
+    each(&mut node.client(), keys.len() as u32, request, "STORED\r\n");
+}
+
+/// Deletes keys, whether or not they are found.
+fn delete(node: &Node, keys: Range<u32>) {
+    let mut client = node.client();
+    for key in keys {
+        wait_for("a deletion", || {
+            matches!(&*client.ask(&format!("delete key:{key}")), "DELETED" | "NOT_FOUND")
+        });
+    }
+}
+
+/// Demands that keys have this value, or none.
+fn expect(node: &Node, keys: Range<u32>, value: Option<&str>) {
+    let answer = value.map_or("EN\r\n".into(), |value| format!("VA 3\r\n{value}\r\n"));
+    let request = |key| format!("mg key:{} v\r\n", keys.start + key);
+    each(&mut node.client(), keys.len() as u32, request, &answer);
+}
+
+/// Keys below 100 are deleted, and the next 100 get new values.
+fn change(node: &Node) {
+    delete(node, 0..100);
+    set(node, 100..200, "new");
+}
+
+fn expect_changed(cluster: &Cluster) {
+    cluster.wait_ready();
+    for node in cluster.up() {
+        expect(node, 0..100, None);
+        expect(node, 100..200, Some("new"));
+        expect(node, 200..KEYS, Some("old"));
+    }
+}
+
+fn stop(cluster: &mut Cluster, at: usize) {
+    assert!(cluster.nodes[at].leave().0.success());
+    if cluster.up().count() > 0 {
+        cluster.wait_state(at, "dead");
+        cluster.wait_ready();
+    }
+}
+
+fn wait_until_said(node: &Node, words: &str) {
+    wait_for(words, || node.said().contains(words));
+}
+
+#[test]
+fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed() {
+    let disks = Disks::new("returns");
+    let Some(mut cluster) = disks.cluster(3, &strict(&["--snapshot-dir"])) else { return };
+    stop(&mut cluster, 2);
+    change(&cluster.nodes[0]);
+    cluster.nodes[2].start();
+    // From its first answer on, and even if it is the only one that is asked.
+    let mut client = cluster.nodes[2].client();
+    client.ask("consistency one");
+    for key in 0..100 {
+        wait_for("an answer", || match &*client.ask(&format!("mg key:{key}")) {
+            "HD" => panic!("key {key} is back"),
+            answer => answer == "EN",
+        });
+    }
+    expect_changed(&cluster);
+    wait_until_said(&cluster.nodes[2], "keeping the data that was loaded");
+
+    stop(&mut cluster, 2);
+    assert_eq!(cluster.nodes[0].client().ask("flush_all"), "OK");
+    expect(&cluster.nodes[0], 0..KEYS, None);
+    // Until the other one knows of it, it may be the one that tells the node that returns.
+    wait_for("the flush", || cluster.nodes[1].client().ask("mg key:300") == "EN");
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    expect(&cluster.nodes[2], 0..KEYS, None);
+}
+
+#[test]
+fn data_from_before_lost_tombstones_is_dropped() {
+    let disks = Disks::new("outlived");
+    let flags = strict(&["--snapshot-dir", "--tombstone-memory", "256KiB"]);
+    let Some(mut cluster) = disks.cluster(3, &flags) else { return };
+    stop(&mut cluster, 2);
+    change(&cluster.nodes[0]);
+    churn(&mut cluster.nodes[0].client(), 6000);
+    cluster.nodes[2].start();
+    wait_until_said(&cluster.nodes[2], "no longer know all deletions");
+    expect_changed(&cluster);
+}
+
+#[test]
+fn data_of_another_cluster_is_dropped() {
+    let disks = Disks::new("foreign");
+    let Some(mut former) = disks.cluster(1, &["--snapshot-dir"]) else { return };
+    stop(&mut former, 0);
+    let ip = loopback();
+    let first = disks.node("first", ip, &[], &["--snapshot-dir"]);
+    let second = disks.node("n0", loopback(), &[ip], &["--snapshot-dir"]);
+    let Some(mut cluster) = Cluster::of(vec![first]) else { return };
+    cluster.nodes.push(second);
+    cluster.nodes[1].start();
+    wait_until_said(&cluster.nodes[1], "it is of another cluster");
+    cluster.wait_ready();
+    expect(&cluster.nodes[1], 0..KEYS, None);
+}
+
+#[test]
+fn a_rolling_restart_keeps_the_only_copies_and_no_deleted_key() {
+    let disks = Disks::new("rolling");
+    // Without time to hand its keys over, a node has to find them in its snapshot.
+    let flags = ["--snapshot-dir", "--leave-timeout", "1ms"];
+    let Some(mut cluster) = disks.cluster(3, &flags) else { return };
+    for at in 0..3 {
+        stop(&mut cluster, at);
+        if at == 1 {
+            change(&cluster.nodes[0]);
+        }
+        cluster.nodes[at].start();
+        cluster.wait_ready();
+    }
+    expect_changed(&cluster);
+}
+
+#[test]
+fn a_cluster_that_is_stopped_node_by_node_waits_for_its_data_and_has_it_all() {
+    let disks = Disks::new("whole");
+    let Some(mut cluster) = disks.cluster(5, &strict(&["--snapshot-dir"])) else { return };
+    assert_eq!(cluster.nodes[0].client().ask("ms chosen 1 E77\r\nx"), "HD");
+    (0..3).for_each(|at| stop(&mut cluster, at));
+    change(&cluster.nodes[3]);
+    (3..5).for_each(|at| stop(&mut cluster, at));
+    // They are most of the nodes, and have missed the changes.
+    (0..3).for_each(|at| _ = cluster.nodes[at].start());
+    wait_for("them to wait", || {
+        cluster.up().any(|it| it.said().contains("n3, n4, which held data"))
+    });
+    (3..5).for_each(|at| _ = cluster.nodes[at].start());
+    expect_changed(&cluster);
+    assert_eq!(cluster.nodes[1].client().ask("mg chosen c"), "HD c77");
+}

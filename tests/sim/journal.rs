@@ -1,0 +1,52 @@
+//! What a core leaves on its disk: all changes of its store, and its provenance from time to time.
+//!
+//! Cut anywhere, it stands for a snapshot of any age with a log that is torn.
+
+use std::collections::BTreeMap;
+
+use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::record::RecordBuf;
+use ringlane_cluster::store::ReplicaStore;
+use ringlane_cluster::version::Version;
+use ringlane_types::key::{Databases, KeyBuf};
+use ringlane_types::time::Instant;
+
+#[derive(Clone, Debug)]
+pub enum Entry {
+    /// What a key has now.
+    Record(KeyBuf, Option<RecordBuf>),
+    Flush(Databases, Version),
+    Clear,
+    Mark(Box<Provenance>),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Journal(pub Vec<Entry>);
+
+impl Journal {
+    /// The entries since the store was last cleared.
+    fn valid(&self) -> &[Entry] {
+        self.0.rsplit(|entry| matches!(entry, Entry::Clear)).next().expect("there is a last part")
+    }
+
+    pub fn provenance(&self) -> Option<Provenance> {
+        self.valid().iter().rev().find_map(|entry| match entry {
+            Entry::Mark(provenance) => Some(Provenance::clone(provenance)),
+            _ => None,
+        })
+    }
+
+    pub fn replay(&self, store: &mut dyn ReplicaStore, now: Instant) {
+        let mut records = BTreeMap::new();
+        for entry in self.valid() {
+            match entry {
+                Entry::Record(key, record) => _ = records.insert(key, record),
+                Entry::Flush(databases, version) => store.flush(*databases, *version),
+                Entry::Clear | Entry::Mark(_) => {}
+            }
+        }
+        for (key, record) in records {
+            record.iter().for_each(|record| _ = store.merge(key.get(), &record.get(), now));
+        }
+    }
+}

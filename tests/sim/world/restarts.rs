@@ -1,0 +1,231 @@
+//! Nodes that come back with their data: one of them, one after the other, and all.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::SliceRandom;
+use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::quorum::Replication;
+use ringlane_cluster::record::RetentionTimes;
+use ringlane_cluster::store::ReplicaStore;
+use ringlane_cluster::version::Version;
+use ringlane_types::key::Databases;
+
+use super::World;
+use super::copies::KEYS;
+use crate::agenda::Happening;
+use crate::journal::{Entry, Journal};
+use crate::node::Answer;
+use crate::options::{Options, Sabotage};
+use crate::workload::Kind;
+
+/// Nodes that keep their data in real shards, and do not find out by comparisons what they have missed.
+fn keeping(seed: u64, (n, w, r): (u8, u8, u8), sabotage: Option<Sabotage>) -> Options {
+    Options {
+        replication: Replication::new(n, w, r).expect("valid"),
+        nodes: 3 + seed as usize / 4 % 3,
+        keeps_data: true,
+        shards: true,
+        keeps_hints: false,
+        compare_every: Duration::from_secs(1 << 20),
+        sabotage,
+        ..Options::without_faults(seed)
+    }
+}
+
+impl World {
+    /// Of what node `at` has written, the end may never have reached the disk: a little, or minutes.
+    pub(super) fn tear_journals(&mut self, at: usize) {
+        for journal in self.nodes[at].cores.iter_mut().flat_map(|core| &mut core.store.journal) {
+            let lost_max = [0, 5, journal.0.len()][self.random.random_range(0..3)];
+            journal
+                .0
+                .truncate(journal.0.len().saturating_sub(self.random.random_range(0..=lost_max)));
+        }
+    }
+
+    /// All nodes end at once, and start again within seconds of each other, or much later.
+    pub(super) fn cut_power(&mut self) {
+        self.trace(|| "the power fails".into());
+        self.figures.power_cuts += 1;
+        for at in 0..self.nodes.len() {
+            if self.nodes[at].running {
+                self.end(at);
+                if self.options.sabotage == Some(Sabotage::SyncNothing) {
+                    self.tear_journals(at);
+                }
+                let away_max = [2000, 2000, 25_000][self.random.random_range(0..3)];
+                let after = Duration::from_millis(self.random.random_range(100..away_max));
+                self.schedule(at, after, Happening::Restart);
+            }
+        }
+    }
+
+    /// Node `at`, which is about to start, loads what its former process has left.
+    pub(super) fn load(&mut self, at: usize, mut journals: Vec<Journal>) {
+        let (sabotage, now) = (self.options.sabotage, self.nodes[at].time(self.now));
+        let marks = journals.iter().map(Journal::provenance);
+        let mut provenance = marks.reduce(|all, mark| all?.and(&mark?)).flatten();
+        match (&mut provenance, sabotage) {
+            (None, _) => journals.clear(),
+            (Some(it), Some(Sabotage::TrustOldData)) => it.current_until = now,
+            (Some(it), Some(Sabotage::ForgetMembers)) => it.members.clear(),
+            _ => {}
+        }
+        journals.resize(self.nodes[at].cores.len(), Journal::default());
+        self.trace(|| format!("n{at} loads {provenance:?}"));
+        self.figures.restored += u64::from(provenance.is_some());
+        self.on(at, |node, world_time, linked, wants| {
+            for (core, journal) in (0..).zip(journals) {
+                node.on_core(core, world_time, linked, wants, |coordinator, turn| {
+                    journal.replay(turn.store, now);
+                    provenance.iter().for_each(|provenance| coordinator.restore(provenance, turn));
+                    turn.store.journal = Some(journal);
+                });
+            }
+            provenance.into_iter().for_each(|provenance| node.governor.restore(provenance));
+        });
+    }
+
+    /// A node misses deletions or a flush, and comes back with the keys: soon, too late, or from another cluster.
+    pub fn return_with_deleted_keys(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let quorums = if seed % 8 < 4 { (3, 2, 2) } else { (1, 1, 1) };
+        let mut world = Self::with_copies(seed, keeping(seed, quorums, sabotage))?;
+        world.stop(0, false)?;
+        world.pass(Duration::from_secs(8))?;
+        match seed % 4 {
+            0 => world.flush_all(1),
+            _ => world.delete(0..KEYS)?,
+        }
+        match seed % 4 {
+            1 => world.pass(RetentionTimes::default().tombstone + Duration::from_secs(60))?,
+            2 => world.lose_tombstones(),
+            3 if seed % 16 < 8 => {
+                world.lose_tombstones();
+                let later = world.now.after(Duration::from_secs(20));
+                world.change_marks(0, |it| (it.lineage, it.current_until) = (0, later));
+            }
+            _ => {}
+        }
+        world.start_node(0);
+        world.agree_on(KEYS, "after the return")
+    }
+
+    /// Nodes with the only copies are restarted in turn, while keys are deleted: all others stay.
+    pub fn restart_in_turn(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let quorums = [(1, 1, 1), (1, 1, 1), (2, 1, 1)][seed as usize % 3];
+        let mut world = Self::with_copies(seed, keeping(seed, quorums, sabotage))?;
+        for at in 0..world.nodes.len() {
+            world.stop(at, seed.is_multiple_of(2))?;
+            world.pass(Duration::from_secs(8))?;
+            let deleted = 4 * at as u32..4 * (at as u32 + 1);
+            world.delete(deleted.clone())?;
+            world.start_node(at);
+            world.agree_on(deleted.end, "after a restart")?;
+        }
+        Ok(())
+    }
+
+    /// A cluster is stopped node by node while keys are deleted, and started a day later, a node every other minute.
+    pub fn stop_and_start_all(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let quorums = [(3, 2, 2), (3, 2, 2), (1, 1, 1), (3, 1, 3)][seed as usize % 4];
+        let mut world = Self::with_copies(seed, keeping(seed, quorums, sabotage))?;
+        let is_strict = world.options.replication.is_strict();
+        let mut order: Vec<usize> = (0..world.nodes.len()).collect();
+        order.shuffle(&mut world.random);
+        let (leaves, mut deleted) = (world.random.random(), 0);
+        for (stopped, &at) in (1..).zip(&order) {
+            world.stop(at, leaves)?;
+            world.pass(Duration::from_secs(8))?;
+            let left = order.len() - stopped;
+            if left > 0 && (!is_strict || quorums.1 == 2 && (stopped == 1 || leaves && left > 1)) {
+                world.delete(deleted..deleted + 6)?;
+                deleted += 6;
+            }
+        }
+        world.pass(Duration::from_secs(86_400))?;
+        if world.random.random() {
+            order.shuffle(&mut world.random);
+        }
+        for at in order {
+            world.start_node(at);
+            world.pass(Duration::from_secs(100))?;
+            let members = world.nodes[at].view.as_ref().map_or(0, |it| it.roster().members().len());
+            if is_strict && members >= quorums.2.into() {
+                world.expect_deleted(at, deleted, "while nodes are missing")?;
+            }
+        }
+        world.agree_on(deleted, "after the start")
+    }
+
+    /// Node `at` ends with all of its data on the disk, after it has left or at once.
+    fn stop(&mut self, at: usize, leaves: bool) -> Result<(), String> {
+        if !leaves {
+            self.end(at);
+            return Ok(());
+        }
+        self.tell(at, GovernorEvent::Leave);
+        self.wait_for("a node to leave", |world| !world.nodes[at].running)
+    }
+
+    fn delete(&mut self, numbers: std::ops::Range<u32>) -> Result<(), String> {
+        let at = self.nodes.iter().position(|node| node.running).expect("one is left");
+        for number in numbers {
+            match self.seek(at, number, Kind::Delete)? {
+                Answer::Deleted | Answer::NotFound => {}
+                answer => return Err(format!("n{at} answers {answer:?} to deleting {number}")),
+            }
+        }
+        Ok(())
+    }
+
+    fn flush_all(&mut self, at: usize) {
+        let version = Version::at(self.nodes[at].time(self.now));
+        self.tell(at, GovernorEvent::Flush(Flushed::of(Databases::ALL, version)));
+    }
+
+    /// The nodes that run, which hold nothing but tombstones, run out of memory for them.
+    fn lose_tombstones(&mut self) {
+        for at in 1..self.nodes.len() {
+            let before = self.nodes[at].time(self.now);
+            self.nodes[at].cores.iter_mut().for_each(|core| core.store.clear());
+            self.tell(at, GovernorEvent::TombstonesLost { before });
+        }
+    }
+
+    fn change_marks(&mut self, at: usize, change: impl Fn(&mut Provenance)) {
+        let journals = self.nodes[at].cores.iter_mut().flat_map(|core| &mut core.store.journal);
+        for entry in journals.flat_map(|journal| &mut journal.0) {
+            if let Entry::Mark(provenance) = entry {
+                change(provenance);
+            }
+        }
+    }
+
+    /// From now until the members have settled, and then, all nodes miss the first keys and find the others.
+    fn agree_on(&mut self, deleted: u32, when: &str) -> Result<(), String> {
+        let last = self.nodes.iter().enumerate().max_by_key(|(_, node)| node.boot);
+        let last = last.expect("there are nodes").0;
+        for number in 0..deleted {
+            if let Answer::Hit(..) = self.seek(last, number, Kind::Get)? {
+                return Err(format!("n{last} finds {number} at once {when}"));
+            }
+        }
+        self.wait_for("the members", |world| world.is_healthy())?;
+        self.pass(Duration::from_secs(2))?;
+        (0..self.nodes.len()).try_for_each(|at| self.expect_deleted(at, deleted, when))
+    }
+
+    fn expect_deleted(&mut self, at: usize, deleted: u32, when: &str) -> Result<(), String> {
+        for number in 0..KEYS {
+            match self.seek(at, number, Kind::Get)? {
+                Answer::Miss if number < deleted => {}
+                Answer::Hit(..) if number >= deleted => {}
+                answer => return Err(format!("n{at} answers {answer:?} to {number} {when}")),
+            }
+        }
+        Ok(())
+    }
+}
