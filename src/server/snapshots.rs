@@ -37,6 +37,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub(super) struct Keeper {
     config: SnapshotConfig,
     directory: SnapshotDirectory,
+    /// Of the hash that gives keys their cores; known from the start on.
+    hash_seed: u64,
     /// To each core.
     orders: Vec<Sender<Order>>,
     /// Has no messages: it ends when all cores have stopped serving.
@@ -55,7 +57,10 @@ impl Keeper {
         let (serves, serving) = mpsc::channel();
         let (orders, cores): (_, Vec<_>) =
             (0..cores).map(|_| CoreSnapshots::new(serves.clone())).unzip();
-        Ok((Some(Self { config: config.clone(), directory, orders, serving }), cores.into_iter()))
+        Ok((
+            Some(Self { config: config.clone(), directory, hash_seed: 0, orders, serving }),
+            cores.into_iter(),
+        ))
     }
 
     /// Loads the newest snapshot that is sound and lets the cores serve. From then on a thread takes snapshots; it
@@ -65,10 +70,11 @@ impl Keeper {
     /// # Errors
     /// A sentence that says why the node does not start.
     pub(super) fn start(
-        self,
+        mut self,
         node: Arc<Node>,
         hash_seed: u64,
     ) -> Result<Option<JoinHandle<Result<(), String>>>, String> {
+        self.hash_seed = hash_seed;
         self.load(&node, hash_seed)?;
         if node.is_stopping() {
             return Ok(None);

@@ -21,12 +21,12 @@ mod selection;
 mod tests;
 
 pub use batches::{BatchReader, BatchWriter, SnapshotCompression};
-pub use manifest::{CoreFile, CoreSummary, SnapshotManifest};
+pub use manifest::{CoreFile, CoreSummary, SnapshotManifest, SnapshotOrigin};
 pub use record::{SavedItem, SavedRecord, SavedRecords, put_element, saved_elements};
 pub use selection::{LoadSelection, LoadVerdict};
 
 /// The version of the format that is written, and the only one that is read.
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
 
 /// Why a file cannot be used. It reads as the rest of a sentence that begins with the file's name.
 #[derive(Clone, Debug, PartialEq, Eq)]

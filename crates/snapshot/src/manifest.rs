@@ -26,6 +26,8 @@ pub struct SnapshotManifest {
     pub id: u64,
     /// The release that wrote it.
     pub release: String,
+    /// The node that wrote it.
+    pub origin: SnapshotOrigin,
     /// When the process that wrote it had started.
     pub boot: Instant,
     /// When it was begun.
@@ -36,6 +38,17 @@ pub struct SnapshotManifest {
     pub is_final: bool,
     /// One for each core, and at least one.
     pub files: Vec<CoreFile>,
+}
+
+/// Where a snapshot comes from. No node needs this to load it; one that was imported or merged has the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotOrigin {
+    /// The id of the node in its cluster; empty for a standalone one.
+    pub node: String,
+    /// The epoch of that cluster's ring.
+    pub ring: u64,
+    /// The seed of the public hash by which keys fell to the files.
+    pub hash_seed: u64,
 }
 
 /// What the manifest says of the file of a core.
@@ -155,6 +168,9 @@ impl SnapshotManifest {
         out.put_u32(0);
         out.put_u64(self.id);
         out.put_short(self.release.as_bytes());
+        out.put_short(self.origin.node.as_bytes());
+        out.put_u64(self.origin.ring);
+        out.put_u64(self.origin.hash_seed);
         for time in [self.boot, self.begun, self.ended] {
             out.put_u64(time.as_millis());
         }
@@ -183,6 +199,8 @@ impl SnapshotManifest {
             return Err(SnapshotFault::Damaged(0));
         }
         let (id, release) = (reader.u64()?, reader.text()?.to_owned());
+        let node = String::from_utf8_lossy(reader.short()?).into();
+        let origin = SnapshotOrigin { node, ring: reader.u64()?, hash_seed: reader.u64()? };
         let [boot, begun, ended] = numbers(&mut reader)?.map(Instant::from_millis);
         let is_final = reader.u8()? != 0;
         let mut files = Vec::new();
@@ -193,7 +211,7 @@ impl SnapshotManifest {
         if files.is_empty() || reader.left() != checksum.len() {
             return Err(SnapshotFault::Malformed);
         }
-        Ok(Self { id, release, boot, begun, ended, is_final, files })
+        Ok(Self { id, release, origin, boot, begun, ended, is_final, files })
     }
 
     /// The sum of something over its files.

@@ -65,7 +65,8 @@ fn read(bytes: &[u8], file: &CoreFile) -> Result<Vec<u8>, SnapshotFault> {
 fn manifest(summary: CoreSummary) -> SnapshotManifest {
     let (files, release) = (vec![CoreFile { bytes: 56, checksum: 5, summary }], "0.1.0".into());
     let (boot, begun) = (Instant::from_millis(1), Instant::from_millis(2));
-    SnapshotManifest { id: ID, release, boot, begun, ended: NOW, is_final: true, files }
+    let origin = SnapshotOrigin { node: "node-a".into(), ring: 12, hash_seed: 0xabcd };
+    SnapshotManifest { id: ID, release, origin, boot, begun, ended: NOW, is_final: true, files }
 }
 
 fn flipped(bytes: &[u8], at: usize, bits: u8) -> Vec<u8> {
@@ -126,7 +127,7 @@ fn foreign_newer_and_exchanged_files_are_told_apart() {
     SavedRecord::deletion(Key { database: Database::FIRST, bytes: b"k" }).put(&mut deletion);
     let (bytes, file) = write(&[deletion.clone(), deletion.repeat(2)], SnapshotCompression::None);
     assert_eq!(read(&b"REDIS0011".repeat(9), &file), Err(SnapshotFault::Foreign));
-    assert_eq!(read(&flipped(&bytes, 8, 3), &file), Err(SnapshotFault::OtherVersion(2)));
+    assert_eq!(read(&flipped(&bytes, 8, 3), &file), Err(SnapshotFault::OtherVersion(1)));
     assert_eq!(read(&flipped(&bytes, 12, 1), &file), Err(SnapshotFault::Misplaced));
     assert_eq!(
         read(&write(&[deletion], SnapshotCompression::None).0, &file),

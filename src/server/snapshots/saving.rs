@@ -15,7 +15,7 @@ use super::{Keeper, LOOK_EVERY, shared};
 use crate::config::size::Size;
 use crate::server::node::Node;
 use crate::server::random_seed;
-use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest};
+use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest, SnapshotOrigin};
 use ringlane_types::time::Instant as WallTime;
 
 /// How much of a delay is made up for by writing faster.
@@ -79,6 +79,11 @@ impl Keeper {
         let manifest = SnapshotManifest {
             id,
             release: env!("CARGO_PKG_VERSION").into(),
+            origin: SnapshotOrigin {
+                node: node.config.cluster.as_ref().map(|it| it.node_id.clone()).unwrap_or_default(),
+                ring: node.members().map_or(0, |view| view.epoch),
+                hash_seed: self.hash_seed,
+            },
             boot: WallTime::from_millis(node.boot.0),
             begun,
             ended: node.clock.now(),
@@ -141,7 +146,7 @@ impl Keeper {
     }
 }
 
-fn write_manifest(snapshot: &Path, manifest: &SnapshotManifest) -> io::Result<()> {
+pub(super) fn write_manifest(snapshot: &Path, manifest: &SnapshotManifest) -> io::Result<()> {
     let mut file = directory::create(&snapshot.join(MANIFEST))?;
     io::Write::write_all(&mut file, &manifest.encode())?;
     file.sync_all()
