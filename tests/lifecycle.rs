@@ -5,6 +5,10 @@ mod live;
 mod loading;
 #[path = "lifecycle/snapshots.rs"]
 mod snapshots;
+#[allow(clippy::duplicate_mod, reason = "only its way to start other servers is used")]
+mod support;
+#[path = "lifecycle/transfers.rs"]
+mod transfers;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -16,7 +16,7 @@ use super::values::{complaint, printable};
 pub(super) use resp::RedisAnswer;
 
 mod http;
-mod resp;
+pub(super) mod resp;
 pub(super) mod text;
 
 /// Longest line of an answer in bytes.
@@ -25,6 +25,8 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 /// Topics for which the node walks over all its keys, and the longest wait for them.
 const WALKS: [&str; 2] = ["bigkeys", "prefixes"];
 const WALK_PATIENCE: Duration = Duration::from_secs(600);
+/// Longest wait for a snapshot, which may be large and have a low rate.
+const SAVE_PATIENCE: Duration = Duration::from_secs(6 * 3600);
 
 /// What else it means if a node closes without an answer.
 const OR_TLS: &str = "or wants TLS (--tls-ca) or a valid certificate (--tls-cert)";
@@ -134,6 +136,15 @@ impl<'a> Asker<'a> {
         Self { port, database, patience: PATIENCE, main: None, redis: None }
     }
 
+    /// Has the node take a snapshot, and waits until that is on its disk.
+    pub(super) fn save(port: Port<'a>) -> Result<(), CliError> {
+        let mut asker = Self { patience: SAVE_PATIENCE, ..Self::new(port, 0) };
+        match port {
+            Port::Admin(..) => asker.page("POST", "/snapshot", "").map(drop),
+            Port::Client(..) => asker.redis(&[b"SAVE"]).map(drop),
+        }
+    }
+
     /// Whether it has [`Self::page`] rather than [`Self::redis`].
     pub(super) fn is_admin(&self) -> bool {
         matches!(self.port, Port::Admin(..))
@@ -189,8 +200,8 @@ impl<'a> Asker<'a> {
 
     /// What a client port answers to a command of Redis, unless that is an error.
     pub(super) fn redis(&mut self, words: &[&[u8]]) -> Result<RedisAnswer, CliError> {
-        let (port, database) = (self.port, self.database);
-        let open = || resp::open(port, database);
+        let (port, database, patience) = (self.port, self.database, self.patience);
+        let open = || resp::open_with(port, database, patience);
         match exchange(port, &mut self.redis, open, |wire| resp::ask(wire, words))? {
             RedisAnswer::Error(line) => Err(self.refusal(&line)),
             answer => Ok(answer),
@@ -205,7 +216,7 @@ impl<'a> Asker<'a> {
 
 /// Asks over the connection that is `kept`, or over a new one if there is none or the node has closed it, as it does
 /// with idle ones. After a failure none is kept, since a late answer would be taken for the next.
-fn exchange<T>(
+pub(super) fn exchange<T>(
     port: Port<'_>,
     kept: &mut Option<Wire>,
     open: impl Fn() -> io::Result<Wire>,
@@ -223,7 +234,7 @@ fn exchange<T>(
 }
 
 /// The next line, without its end.
-fn read_line(wire: &mut impl BufRead) -> io::Result<String> {
+pub(super) fn read_line(wire: &mut impl BufRead) -> io::Result<String> {
     continue_line(wire, &mut Vec::new())
 }
 
@@ -237,14 +248,14 @@ fn continue_line(wire: &mut impl BufRead, begun: &mut Vec<u8>) -> io::Result<Str
 }
 
 /// The next `count` bytes. Memory is taken as they arrive, not as it is announced.
-fn read_bytes(wire: &mut impl BufRead, count: u64) -> io::Result<Vec<u8>> {
+pub(super) fn read_bytes(wire: &mut impl BufRead, count: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let is_whole = wire.take(count).read_to_end(&mut bytes)? as u64 == count;
     is_whole.then_some(bytes).ok_or(ErrorKind::UnexpectedEof.into())
 }
 
 /// Sends all of a request.
-fn send(wire: &mut Wire, request: &[u8]) -> io::Result<()> {
+pub(super) fn send(wire: &mut Wire, request: &[u8]) -> io::Result<()> {
     wire.get_mut().write_all(request)?;
     wire.get_mut().flush()
 }

@@ -46,6 +46,11 @@ pub(super) struct Dialling {
 }
 
 impl Dialling {
+    /// With these authorities and this login, and without a certificate of its own.
+    pub(super) fn of(tls_ca: Option<PathBuf>, login_file: Option<PathBuf>) -> Self {
+        Self { tls_ca, tls_cert: None, tls_key: None, login_file }
+    }
+
     /// `USER:PASSWORD`, if a login was given.
     pub(super) fn login(&self) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
         let Some(path) = &self.login_file else { return Ok(None) };

@@ -26,6 +26,7 @@ pub mod resolve;
 pub mod settings;
 mod snapshots;
 mod tls;
+mod transfer;
 mod users_file;
 mod values;
 
@@ -93,9 +94,11 @@ enum CliCommand {
     /// Show the cluster of a running node, or change it.
     #[command(subcommand)]
     Cluster(inquire::Inquiry),
-    /// List, verify or inspect the snapshots in a directory.
+    /// Take, list, verify, inspect, merge or import snapshots.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
+    /// Fill a running node from a peer, an RDB file or a list of keys; what it has stays.
+    Warm(Box<transfer::warming::WarmArguments>),
     /// Read a password from standard input and print its hash, for a TOML file of users.
     HashPassword,
     #[command(flatten)]
@@ -133,6 +136,9 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         Some(CliCommand::Operate(operation)) => return operation.perform().map(Command::Exit),
         Some(CliCommand::Completions { shell }) => return Ok(Command::Print(completions(shell))),
         Some(CliCommand::Snapshot(command)) => return snapshots::run(&command).map(Command::Print),
+        Some(CliCommand::Warm(arguments)) => {
+            return transfer::warming::warm(&arguments).map(Command::Print).map_err(CliError);
+        }
         Some(CliCommand::Cluster(inquiry)) => {
             return inquire::inquire(inquiry).map(Command::Print);
         }

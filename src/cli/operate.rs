@@ -76,11 +76,16 @@ pub struct NodeArguments {
 }
 
 impl NodeArguments {
-    fn port(&self) -> Port<'_> {
+    pub(super) fn port(&self) -> Port<'_> {
         match &self.admin {
             Some(admin) => Port::Admin(admin, &self.dialling),
             None => Port::Client(&self.address, &self.dialling),
         }
+    }
+
+    /// Whether JSON is wanted.
+    pub(super) fn wants_json(&self) -> bool {
+        self.json
     }
 
     fn asker(&self) -> Asker<'_> {

@@ -1,4 +1,4 @@
-//! The settings of snapshots, and `ringlane snapshot`, which looks at their files without a node.
+//! The settings of snapshots, and `ringlane snapshot`, which but for `save` works on their files without a node.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,12 +7,17 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use ringlane::config::SnapshotConfig;
 use ringlane::server::snapshots::directory::{self, Generation};
-use ringlane_snapshot::{FORMAT_VERSION, SnapshotManifest};
+use ringlane_snapshot::{FORMAT_VERSION, SnapshotManifest, SnapshotOrigin};
 use ringlane_types::ValueType;
 use ringlane_types::time::Instant;
 
 use super::CliError;
+use super::asking::Asker;
+use super::operate::NodeArguments;
 use super::settings::{Settings, take_given};
+use super::transfer::{SourceArguments, importing};
+
+mod merging;
 
 /// The settings of snapshots, if they are taken.
 pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, CliError> {
@@ -52,9 +57,26 @@ pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, Cli
     Ok(Some(config))
 }
 
-/// What can be asked about snapshots. Each takes the directory of all, or that of one.
+/// What can be done with snapshots.
 #[derive(Debug, Subcommand)]
 pub(super) enum SnapshotCommand {
+    /// Have a running node take a snapshot, and wait until it is on its disk.
+    Save(NodeArguments),
+    /// Write one snapshot with the items of several; of a key in more than one, the newest counts.
+    Merge {
+        /// Where it goes: the --snapshot-dir of a node that is not running.
+        directory: PathBuf,
+        /// Snapshots, or directories of which the newest is meant.
+        #[arg(required = true)]
+        sources: Vec<PathBuf>,
+    },
+    /// Write a snapshot with the items of an RDB file, or of a running Redis or memcached.
+    Import {
+        /// Where it goes: the --snapshot-dir of a node that is not running.
+        directory: PathBuf,
+        #[command(flatten)]
+        source: Box<SourceArguments>,
+    },
     /// List snapshots by their manifests, the newest last.
     Ls {
         /// What was given as --snapshot-dir, or one snapshot in it.
@@ -75,6 +97,16 @@ pub(super) enum SnapshotCommand {
 /// What a command prints.
 pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
     match command {
+        SnapshotCommand::Save(node) => {
+            Asker::save(node.port())?;
+            Ok(if node.wants_json() { "{\"saved\":true}\n" } else { "saved\n" }.into())
+        }
+        SnapshotCommand::Merge { directory, sources } => {
+            let newest =
+                sources.iter().map(|path| find(path).map(|mut all| all.remove(all.len() - 1)));
+            newest.collect::<Result<_, _>>().and_then(|sources| merging::merge(directory, sources))
+        }
+        SnapshotCommand::Import { directory, source } => importing::import(directory, source),
         SnapshotCommand::Ls { directory } => {
             find(directory).map(|all| all.iter().map(list).collect())
         }
@@ -112,7 +144,11 @@ fn line(generation: &Generation, manifest: &SnapshotManifest) -> String {
         date(manifest.ended),
         manifest.total(|file| file.summary.items),
         manifest.total(|file| file.bytes),
-        if manifest.is_final { "at shutdown" } else { "while serving" },
+        match (manifest.origin == SnapshotOrigin::default(), manifest.is_final) {
+            (true, _) => "imported or merged",
+            (_, true) => "at shutdown",
+            (_, false) => "while serving",
+        },
     )
 }
 
@@ -173,6 +209,12 @@ fn inspect(generation: &Generation) -> Result<String, String> {
         "begun {begun}; cores: {cores}; memory in use: {} bytes",
         manifest.total(|file| file.summary.memory_bytes)
     );
+    let SnapshotOrigin { node, ring, hash_seed } = &manifest.origin;
+    let node = match node.as_str() {
+        "" => "no cluster".into(),
+        _ => format!("node {} in ring {ring}", super::values::printable(node)),
+    };
+    let _ = writeln!(text, "{node}; hash seed {hash_seed:016x}");
     let _ = writeln!(text, "while it was taken: {deletions} deletions, {void} records flushed");
     let _ = writeln!(text, "database  type         items    with a TTL  bytes of values");
     for ((database, kind), [items, expiring, bytes]) in kinds {

@@ -19,6 +19,7 @@ use super::prefault;
 use super::shared_snapshots::SharedSnapshots;
 use crate::config::{Config, SnapshotConfig};
 
+pub mod building;
 mod core;
 mod direct;
 pub mod directory;

@@ -15,6 +15,7 @@ use ringlane_types::wire::{CodecError, Reader};
 
 mod batches;
 mod manifest;
+mod merging;
 mod record;
 mod selection;
 #[cfg(test)]
@@ -22,6 +23,7 @@ mod tests;
 
 pub use batches::{BatchReader, BatchWriter, SnapshotCompression};
 pub use manifest::{CoreFile, CoreSummary, SnapshotManifest, SnapshotOrigin};
+pub use merging::{MergeChoice, RecordPlace};
 pub use record::{SavedItem, SavedRecord, SavedRecords, put_element, saved_elements};
 pub use selection::{LoadSelection, LoadVerdict};
 

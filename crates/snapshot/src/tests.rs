@@ -138,6 +138,38 @@ fn foreign_newer_and_exchanged_files_are_told_apart() {
 }
 
 #[test]
+fn of_a_key_in_several_snapshots_one_whole_item_is_kept() {
+    // Snapshot, key, version (0 for a deletion, 99 for a tombstone), and whether it is a first part.
+    let all = [
+        (0, "both", 7, true),
+        (0, "both", 7, false),
+        (0, "again", 1, true),
+        (0, "again", 2, true),
+        (0, "again", 2, false),
+        (0, "gone", 3, true),
+        (0, "gone", 0, true),
+        (0, "dropped", 4, true),
+        (0, "buried", 5, true),
+        (1, "both", 6, true),
+        (1, "both", 6, false),
+        (1, "dropped", 0, true),
+        (1, "buried", 99, true),
+    ];
+    let records = all.iter().zip(0..).map(|(&(from, key, version, is_first), number)| {
+        let deadline = if version == 99 { Deadline::PAST } else { Deadline::NEVER };
+        let item = SavedItem { is_first, version, deadline, ..item(ValueType::String, 0) };
+        let key = Key { database: Database::FIRST, bytes: key.as_bytes() };
+        ((from, number), SavedRecord { key, item: (version > 0).then_some(item), content: &[] })
+    });
+    for (compares_versions, expected) in [(false, &[3, 4, 9, 10][..]), (true, &[0, 1, 3, 4, 7])] {
+        let mut choice = MergeChoice::new(compares_versions);
+        records.clone().for_each(|(place, record)| choice.note(place, &record));
+        let kept = records.clone().filter(|(place, record)| choice.keeps(*place, record, NOW));
+        assert_eq!(kept.map(|(place, _)| place.1).collect::<Vec<u64>>(), expected);
+    }
+}
+
+#[test]
 fn compression_shortens_what_repeats() {
     let (key, mut batch) = (Key { database: Database::FIRST, bytes: b"k" }, Vec::new());
     SavedRecord { key, item: Some(item(ValueType::String, 0)), content: &[0; 100_000] }

@@ -1,8 +1,10 @@
 //! A client port in Redis' protocol, version 2: items, clients and settings.
 
 use std::io::{self, BufRead, ErrorKind};
+use std::time::Duration;
 
 use super::{PATIENCE, Port, Wire, read_bytes, read_line, send};
+use ringlane_types::data::DataWriter;
 
 /// Lists within lists: the answer to SCAN has two levels.
 const DEPTH_MAX: u32 = 2;
@@ -37,8 +39,13 @@ impl RedisAnswer {
 }
 
 /// A connection that has logged in, if it has to, and chosen its database.
-pub(super) fn open(port: Port<'_>, database: u8) -> io::Result<Wire> {
-    let mut wire = port.connect(PATIENCE)?;
+pub(in crate::cli) fn open(port: Port<'_>, database: u8) -> io::Result<Wire> {
+    open_with(port, database, PATIENCE)
+}
+
+/// The same, which waits this long for an answer.
+pub(super) fn open_with(port: Port<'_>, database: u8, patience: Duration) -> io::Result<Wire> {
+    let mut wire = port.connect(patience)?;
     if let Some([user, password]) = port.login()? {
         // A node without users refuses this too. One that wants a login says so at the next command.
         ask(&mut wire, &[b"AUTH", &user, &password])?;
@@ -53,20 +60,41 @@ pub(super) fn open(port: Port<'_>, database: u8) -> io::Result<Wire> {
 }
 
 /// The answer to a command.
-pub(super) fn ask(wire: &mut Wire, words: &[&[u8]]) -> io::Result<RedisAnswer> {
-    let mut command = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        for part in [format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"] {
-            command.extend_from_slice(part);
-        }
+pub(in crate::cli) fn ask(wire: &mut Wire, words: &[&[u8]]) -> io::Result<RedisAnswer> {
+    let mut command = Pipelined::default();
+    command.push(words);
+    Ok(command.ask(wire)?.remove(0))
+}
+
+/// Commands that are sent together. Either they or their answers must be short: nothing is read until all is sent.
+#[derive(Default)]
+pub(in crate::cli) struct Pipelined {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl Pipelined {
+    /// Adds a command.
+    pub(in crate::cli) fn push(&mut self, words: &[&[u8]]) {
+        let mut writer = DataWriter(&mut self.bytes);
+        writer.list(words.len());
+        words.iter().for_each(|word| writer.bytes(word));
+        self.count += 1;
     }
-    // A node may refuse a long value and close before all of it is sent; its reason says more than that.
-    let sent = send(wire, &command);
-    match read(wire, DEPTH_MAX).or_else(|error| sent.and(Err(error)))? {
-        RedisAnswer::Error(why) if why.starts_with("NOAUTH") => {
-            Err(ErrorKind::PermissionDenied.into())
-        }
-        answer => Ok(answer),
+
+    /// Sends those that were added since the last time, and returns an answer for each.
+    pub(in crate::cli) fn ask(&mut self, wire: &mut Wire) -> io::Result<Vec<RedisAnswer>> {
+        let Self { bytes, count } = std::mem::take(self);
+        // A node may refuse a long value and close before all of it is sent; its reason says more than that.
+        let mut unsent = send(wire, &bytes).err();
+        let next =
+            |_| match read(wire, DEPTH_MAX).map_err(|error| unsent.take().unwrap_or(error))? {
+                RedisAnswer::Error(why) if why.starts_with("NOAUTH") => {
+                    Err(ErrorKind::PermissionDenied.into())
+                }
+                answer => Ok(answer),
+            };
+        (0..count).map(next).collect()
     }
 }
 

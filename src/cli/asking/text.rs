@@ -8,7 +8,7 @@ use super::{PATIENCE, Port, Wire, continue_line, read_line, send};
 const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated";
 
 /// A connection that has logged in, if it has to.
-pub(super) fn open(port: Port<'_>, patience: Duration) -> io::Result<Wire> {
+pub(in crate::cli) fn open(port: Port<'_>, patience: Duration) -> io::Result<Wire> {
     let mut wire = port.connect(patience)?;
     let Some([user, password]) = port.login()? else { return Ok(wire) };
     // The login is a `set`: a node that wants none would store the password.

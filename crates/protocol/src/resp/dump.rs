@@ -25,8 +25,13 @@ pub(super) fn tail(value: &Value<'_>, flags: u32) -> String {
     format!("{head}:{:016x}", hash.digest())
 }
 
+/// What DUMP returns of a value with these client flags.
+pub fn dumped(value: &[u8], flags: u32) -> Vec<u8> {
+    [value, tail(&Value::Whole(value), flags).as_bytes()].concat()
+}
+
 /// The value and client flags that were dumped as `payload`. `None` if nobody dumped it like this.
-pub(super) fn restored(payload: &[u8]) -> Option<(&[u8], u32)> {
+pub fn restored(payload: &[u8]) -> Option<(&[u8], u32)> {
     let at = payload.len().checked_sub(TAIL_BYTES).filter(|bytes| *bytes <= DUMPED_BYTES_MAX)?;
     let (value, found) = payload.split_at(at);
     let flags = std::str::from_utf8(found.get(5..13)?).ok()?;
@@ -41,8 +46,7 @@ mod tests {
     #[test]
     fn what_was_dumped_is_restored_and_nothing_else() {
         for (value, flags) in [(&b""[..], 0), (b"Hello world", 7), (&[0xff; 300], u32::MAX)] {
-            let whole = Value::Whole(value);
-            let payload = [value, tail(&whole, flags).as_bytes()].concat();
+            let payload = dumped(value, flags);
             assert_eq!(payload.len(), value.len() + TAIL_BYTES);
             assert_eq!(restored(&payload), Some((value, flags)));
             for at in 0..payload.len() {

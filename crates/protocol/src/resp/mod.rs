@@ -35,6 +35,7 @@ pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
     About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, Watched, ends_pause,
 };
+pub use dump::{dumped, restored};
 pub(super) use encode::encode_gathered;
 pub use encode::{encode, encode_admin, encode_data, encode_list_of, encode_no_list, popped};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};

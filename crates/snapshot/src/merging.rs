@@ -1,0 +1,60 @@
+//! Which records of several snapshots make up one that has each key once.
+//!
+//! All records are read twice, the oldest snapshot first: once to find where the item that counts begins for each key,
+//! and once to pass its records on. So the keys are held in memory, but no value.
+
+use std::collections::HashMap;
+
+use ringlane_types::key::KeyBuf;
+use ringlane_types::time::Instant;
+
+use crate::SavedRecord;
+
+/// Where a record stands among all: the number of its snapshot, and how many records precede it in its file.
+pub type RecordPlace = (usize, u64);
+
+/// The items that count.
+#[derive(Debug)]
+pub struct MergeChoice {
+    /// The first record of each, and its version.
+    chosen: HashMap<KeyBuf, (RecordPlace, u64)>,
+    compares_versions: bool,
+}
+
+impl MergeChoice {
+    /// Of a key in several snapshots the later one counts. If all are of nodes of a cluster, it `compares_versions`.
+    pub fn new(compares_versions: bool) -> Self {
+        Self { chosen: HashMap::new(), compares_versions }
+    }
+
+    /// Notes a record of the first pass.
+    pub fn note(&mut self, place: RecordPlace, record: &SavedRecord<'_>) {
+        let key = KeyBuf::from(record.key);
+        // What a replica has evicted or handed over, others may still have.
+        let rival = self
+            .chosen
+            .get(&key)
+            .filter(|((from, _), _)| self.compares_versions && *from != place.0);
+        match (record.item, rival) {
+            (None, None) => _ = self.chosen.remove(&key),
+            (Some(item), _) if item.is_first && rival.is_none_or(|it| it.1 <= item.version) => {
+                self.chosen.insert(key, (place, item.version));
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a record of the second pass belongs to an item that counts and has not expired.
+    pub fn keeps(
+        &self,
+        (from, number): RecordPlace,
+        record: &SavedRecord<'_>,
+        now: Instant,
+    ) -> bool {
+        record.item.is_some_and(|item| !item.deadline.is_past(now))
+            && self
+                .chosen
+                .get(&record.key.into())
+                .is_some_and(|(first, _)| first.0 == from && first.1 <= number)
+    }
+}
