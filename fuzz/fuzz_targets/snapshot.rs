@@ -1,0 +1,15 @@
+#![no_main]
+//! Bytes as each file of a snapshot, and as the records of a batch whose checksum is right.
+
+use ringlane_snapshot::{BatchReader, CoreFile, SavedRecords, SnapshotManifest};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let _ = SnapshotManifest::decode(input);
+    let file = CoreFile { bytes: input.len() as u64, checksum: 0, summary: Default::default() };
+    if let Ok(mut reader) = BatchReader::new(input, 0, 0, &file) {
+        while let Ok(Some(_)) = reader.next_batch() {}
+    }
+    let mut sound = Vec::new();
+    SavedRecords::new(input).map_while(Result::ok).for_each(|record| record.put(&mut sound));
+    assert!(input.starts_with(&sound), "a record has one form");
+});
