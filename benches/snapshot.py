@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """What a snapshot costs a node of one core under half of its load, and how fast it is saved and loaded.
 
-    cargo build --release --workspace && benches/snapshot.py target/release/ringlane --items 8000000
+    cargo build --release --workspace && benches/snapshot.py target/release/ringlane --peer valkey-server
 
 The cores run on one CPU and the load on another; the thread that writes runs where the kernel puts it. ringload is
 taken from beside the server. With --peer, valkey-server or redis-server is measured in the same way.
-Snapshots follow each other for as long as the load lasts, and rates are those of whole ones.
+Snapshots follow each other for as long as the load lasts, and rates are those of whole ones. This script shares the
+CPUs, so it looks at the server seldom, and just as often while there is no snapshot.
 """
 
 import argparse
@@ -22,6 +23,7 @@ from pathlib import Path
 from cluster import free_port
 
 MIB = 1 << 20
+LOOK_EVERY = 0.2
 
 
 def ask(port, *words):
@@ -51,13 +53,14 @@ def start(command, port):
                 return server, time.monotonic() - begun
         except OSError:
             pass
-        time.sleep(0.005)
+        time.sleep(0.02)
     raise SystemExit(f"{' '.join(command)} has ended with {server.returncode}")
 
 
 def resident(pid):
-    """Bytes of a process, and those that its children have to themselves."""
-    total = int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
+    """Most bytes that a process has had since the last call, and those that its children have to themselves."""
+    total = int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) << 10
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
     for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
         try:
             found = re.search(r"Private_Dirty: +(\d+)", Path(f"/proc/{child}/smaps_rollup").read_text())
@@ -76,18 +79,34 @@ def load(port, *flags):
         return json.load(open(out.name))["runs"][0]
 
 
-def save(port, pid):
-    """Takes a snapshot: its seconds, and the most memory meanwhile."""
-    saves = lambda: re.search(r"rdb_saves:(\d+)", info)[1]
-    info, begun, peak = ask(port, "INFO", "persistence"), time.monotonic(), 0
-    before = saves()
-    assert ask(port, "BGSAVE").startswith("+")
-    while saves() == before or "rdb_bgsave_in_progress:1" in info:
-        peak = max(peak, resident(pid))
-        time.sleep(0.02)
-        info = ask(port, "INFO", "persistence")
-        assert "rdb_last_bgsave_status:ok" in info, "the snapshot has failed"
-    return time.monotonic() - begun, peak
+def files(directory):
+    return [path.stat() for path in Path(directory).rglob("*") if path.is_file()]
+
+
+def look(port, pid):
+    """After a pause: the snapshots so far, whether one is under way, and the most memory meanwhile."""
+    time.sleep(LOOK_EVERY)
+    info = ask(port, "INFO", "persistence")
+    assert "rdb_last_bgsave_status:ok" in info, "the snapshot has failed"
+    return int(re.search(r"rdb_saves:(\d+)", info)[1]), "rdb_bgsave_in_progress:1" in info, resident(pid)
+
+
+def beside_load(port, pid, flags, directory=None):
+    """Latencies and most memory under a load. With `directory`, during snapshots: also the seconds of the first."""
+    (saves, _, _), peak, spans, begun = look(port, pid), 0, [], None
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(load, port, *flags)
+        while begun or not running.done():
+            if directory and not begun:
+                begun = time.time()
+                assert ask(port, "BGSAVE").startswith("+")
+            count, is_saving, memory = look(port, pid)
+            peak = max(peak, memory)
+            if count > saves and not is_saving:
+                # The file's time says when it was complete, however late that is noticed.
+                spans.append(max(file.st_mtime for file in files(directory)) - begun)
+                saves, begun = count, None
+    return running.result()["latency"], peak, spans[0] if spans else None
 
 
 def measure(name, command, port, directory, has_turns):
@@ -95,22 +114,24 @@ def measure(name, command, port, directory, has_turns):
     try:
         most = load(port, "--populate=yes", "--closed", "--seconds", "1")["requests_per_second"]
         half = ("--populate=no", "--rate", str(int(most / 2)), "--seconds", str(OPTIONS.seconds))
-        alone, before = load(port, *half)["latency"], resident(server.pid)
-        with ThreadPoolExecutor() as pool:
-            running, saves = pool.submit(load, port, *half), []
-            while not running.done():
-                saves.append(save(port, server.pid))
-        beside, items = running.result()["latency"], int(ask(port, "DBSIZE")[1:])
-        size = sum(path.stat().st_size for path in Path(directory).rglob("*") if path.is_file())
+        alone, before, _ = beside_load(port, server.pid, half)
+        beside, peak, seconds = beside_load(port, server.pid, half, directory)
+        items, size = int(ask(port, "DBSIZE")[1:]), sum(file.st_size for file in files(directory))
         print(f"{name}: {items:,} items, {size / 1e6:,.0f} MB on disk, {most / 2:,.0f} requests/s")
-        for share in ("p99", "p99_9"):
+        for share in ("p50", "p99", "p99_9"):
             print(f"  {share}: {beside[share]:,.0f} µs, alone {alone[share]:,.0f}: {beside[share] / alone[share]:.2f} x")
-        print(f"  saving: {size / 1e6 / saves[0][0]:,.0f} MB/s, RSS + {(max(peak for _, peak in saves) - before) / MIB:,.1f} MiB")
+        print(f"  saving: {seconds:.2f} s, {size / 1e6 / seconds:,.0f} MB/s, RSS {(peak - before) / MIB:+,.1f} MiB")
         if has_turns:
             # Apart from the rest: measuring turns costs system calls.
-            longest_turn(port)
-            save(port, server.pid)
-            print(f"  longest turn of a snapshot without load: {longest_turn(port)} µs")
+            turns = []
+            for where in (None, directory):
+                longest_turn(port)
+                beside_load(port, server.pid, half, where)
+                turns.append(longest_turn(port))
+            print(f"  longest turn: {turns[1]:,} µs, alone {turns[0]:,}")
+        else:
+            fork = re.search(r"latest_fork_usec:(\d+)", ask(port, "INFO", "stats"))[1]
+            print(f"  its last fork stopped it for {int(fork):,} µs")
         server.kill()
         server.wait()
         server, seconds = start(command, port)
@@ -138,9 +159,9 @@ def main():
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("server", type=Path)
-    parser.add_argument("--items", type=int, default=2_000_000)
+    parser.add_argument("--items", type=int, default=8_000_000)
     parser.add_argument("--value-bytes", type=int, default=500)
-    parser.add_argument("--seconds", type=float, default=4, help="of each of the two loads")
+    parser.add_argument("--seconds", type=float, default=8, help="of each load")
     parser.add_argument("--directory", default="/var/tmp", help="on the disk that is to be measured")
     parser.add_argument("--flags", default="", help="further flags of the server")
     parser.add_argument("--peer", help="valkey-server or redis-server")
