@@ -14,6 +14,8 @@ use std::{fmt, io};
 use ringlane_types::wire::{CodecError, Reader};
 
 mod batches;
+#[cfg(test)]
+mod golden_tests;
 mod manifest;
 mod merging;
 mod record;
