@@ -47,6 +47,9 @@ const COORDINATION_MILLIS: u32 = 25;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Maximum items expired, moved or reclaimed per turn.
 const MAINTENANCE_PER_TURN: u32 = 64;
+/// The same while the memory is being lowered, besides one for each event of the turn. That goes on for seconds,
+/// and with full slices clients that wait for each answer would get fewer turns than they have requests.
+const LOWERING_PER_TURN: u32 = 4;
 /// Maximum node command messages, and connections from other cores, handled per turn: some make a
 /// core list all its items.
 const MESSAGES_PER_TURN: u32 = 8;
@@ -180,7 +183,8 @@ impl Worker {
         self.core.follow_settings();
         self.core.follow_users(&mut self.mesh);
         self.core.follow_watchers();
-        let mut worked = !events.is_empty();
+        let event_count = events.len() as u32;
+        let mut worked = event_count > 0;
         while let Some(message) = self.mesh.next_control_message() {
             worked = true;
             self.message(self.mesh.control(), message);
@@ -210,7 +214,7 @@ impl Worker {
             self.core.follow_other_nodes(&mut self.mesh, &mut cluster.links);
             self.core.end_part(StallCause::Cluster);
         }
-        more |= self.core.engine.shard.maintain(now, MAINTENANCE_PER_TURN);
+        more |= self.maintain(event_count);
         self.core.end_part(StallCause::Maintenance);
         self.core.tell_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
         more |= self.core.tell_waiting(&mut self.mesh);
@@ -223,6 +227,14 @@ impl Worker {
             (false, true) => TurnOutcome::Worked,
             (false, false) => TurnOutcome::Idle,
         }
+    }
+
+    /// Does a slice of the shard's background work in a turn of so many events. True if there is more.
+    #[inline]
+    fn maintain(&mut self, event_count: u32) -> bool {
+        let shard = &mut self.core.engine.shard;
+        let most = if shard.is_lowering() { LOWERING_PER_TURN + event_count } else { u32::MAX };
+        shard.maintain(self.core.now, MAINTENANCE_PER_TURN.min(most))
     }
 
     /// Takes the answers of other cores and performs their requests. False if there were none.

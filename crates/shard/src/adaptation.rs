@@ -73,6 +73,12 @@ impl Shard {
         true
     }
 
+    /// Whether pages beyond a lowered memory limit may still be in use.
+    #[inline]
+    pub fn is_lowering(&self) -> bool {
+        self.adaptation.as_ref().is_some_and(|left| left.vacating.is_some())
+    }
+
     /// Length of the prefix of [`Shard::memory_mut`] that is within the limit.
     #[inline]
     pub fn allowed_bytes(&self) -> usize {
