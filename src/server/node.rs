@@ -96,6 +96,8 @@ pub struct Node {
     hurried: AtomicBool,
     stopping: AtomicBool,
     stopping_since_millis: AtomicU64,
+    /// Its cores go on, even without clients, until other nodes have been told that it stops.
+    owes_goodbye: AtomicBool,
     ended: AtomicBool,
     superseded_by: OnceLock<SocketAddr>,
 }
@@ -161,6 +163,7 @@ impl Node {
             hurried: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             stopping_since_millis: AtomicU64::new(0),
+            owes_goodbye: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             superseded_by: OnceLock::new(),
         }
@@ -426,6 +429,17 @@ impl Node {
             self.stopping_since_millis.store(now, Ordering::SeqCst);
         }
         self.doorbells.iter().for_each(Doorbell::ring);
+    }
+
+    /// Notes whether other nodes are still to be told that this one stops.
+    pub fn set_owes_goodbye(&self, owes: bool) {
+        self.owes_goodbye.store(owes, Ordering::SeqCst);
+        self.doorbells.iter().for_each(Doorbell::ring);
+    }
+
+    /// Whether they are.
+    pub fn owes_goodbye(&self) -> bool {
+        self.owes_goodbye.load(Ordering::SeqCst)
     }
 
     /// Whether the node is shutting down.

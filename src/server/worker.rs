@@ -151,6 +151,7 @@ impl Worker {
             if self.core.node.is_stopping()
                 && (outlook == TurnOutcome::Idle || self.core.node.stopping_for() > PAUSE_MAX)
                 && self.wind_down()
+                && !self.core.node.owes_goodbye()
             {
                 break;
             }

@@ -47,6 +47,22 @@ fn a_node_hands_over_its_keys_before_it_leaves() {
 }
 
 #[test]
+fn a_leaving_node_serves_its_own_clients_until_it_closes_them() {
+    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut client = cluster.nodes[2].client();
+    Node::signal_process(cluster.nodes[2].pid(), "TERM");
+    let mut answers = Vec::new();
+    while client.try_send(b"set key 0 0 1\r\nv\r\n")
+        && let Some(answer) = client.line_if_open()
+    {
+        answers.push(answer);
+    }
+    // A write may meet the change of the roster. Without links all of the last second would fail.
+    answers.retain(|answer| answer != "STORED");
+    assert!(answers.len() < 5, "{} failed: {}", answers.len(), answers[0]);
+}
+
+#[test]
 fn a_node_leaves_two_with_three_copies() {
     a_node_leaves_and_takes_nothing_with_it("leave-three", &THREE_COPIES);
 }

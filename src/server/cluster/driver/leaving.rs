@@ -1,6 +1,7 @@
 //! Leaving: the node gives up its ranges, others copy its items, and it reports their progress.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
@@ -18,6 +19,9 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// A drained node runs on for this long, for whoever watches it to see that it has everything handed over.
 const SHOWN_FOR: Duration = Duration::from_secs(3);
+/// How long clients that do not read their last answers may put off the goodbye, and how often they are counted.
+const CLOSING_MAX: Duration = Duration::from_secs(2);
+const CLOSING_STEP: Duration = Duration::from_millis(10);
 
 /// What the cores hold and have handed to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,7 +32,7 @@ struct Holdings {
     handed_bytes: u64,
 }
 
-/// Leaves the roster, waits for other nodes to copy this node's items, says goodbye and stops the node. It
+/// Leaves the roster, waits for other nodes to copy this node's items, and stops the node. It
 /// waits at most `--leave-timeout`, or as long as it takes while it is only drained.
 pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let config = driver.node.config.cluster.as_ref().expect("a leaving node is in a cluster");
@@ -71,8 +75,21 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
         driver.tell_members();
         glommio::timer::sleep(SHOWN_FOR).await;
     }
+    stop(&driver).await;
+}
+
+/// Closes the clients, and only then says goodbye: that ends the links, over which their last requests go.
+async fn stop(driver: &Rc<ClusterDriver>) {
+    let node = &driver.node;
+    node.set_owes_goodbye(true);
+    node.stop();
+    while node.connections.load(Ordering::Relaxed) > 0 && node.stopping_for() < CLOSING_MAX {
+        glommio::timer::sleep(CLOSING_STEP).await;
+    }
     driver.event(GovernorEvent::Shutdown);
-    driver.node.stop();
+    // For the datagrams to leave before the links break.
+    glommio::timer::sleep(CLOSING_STEP).await;
+    node.set_owes_goodbye(false);
 }
 
 /// What the cores hold; `None` if they are about to stop, or one of them does not answer.
