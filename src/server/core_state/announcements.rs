@@ -47,11 +47,11 @@ impl CoreState {
         if epoch(&migrated) > epoch(&news.migrated) {
             (news.migrated, news.is_for_cluster_mode, news.next) = (migrated, true, Some(0));
         }
-        if news.successors.is_none()
-            && node.is_leaving()
+        if node.is_leaving()
             && let Some((view, cluster)) = node.members().zip(node.config.cluster.as_ref())
+            // Anew each time: members may die before the last client has come.
+            && news.successors.replace(successors(&view, &cluster.node_id)).is_none()
         {
-            news.successors = Some(successors(&view, &cluster.node_id));
             (news.is_for_others, news.next) = (true, Some(0));
         }
         let (mut late, mut bytes) = (std::mem::take(&mut news.late), 0);
@@ -126,8 +126,9 @@ impl CoreState {
         let successor = successors.get(index as usize % successors.len().max(1));
         let address = successor.filter(|_| wanted == MovingEndpoint::Address).and_then(|to| {
             // Of the ports of other nodes only the main one is known. Others are taken to be the same everywhere.
-            let port = local_address(connection)?.port();
-            Some(SocketAddr::new(to.ip?, if port == config.port { to.port } else { port }))
+            let here = local_address(connection)?;
+            let port = if here.port() == config.port { to.port } else { here.port() };
+            Some(SocketAddr::new(to.ip?, port)).filter(|there| *there != here)
         });
         let within = config.cluster.as_ref()?.leave_timeout;
         Some(moving(self.node.boot, within, address).into())
