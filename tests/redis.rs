@@ -539,6 +539,23 @@ fn a_pause_ends_on_demand_and_counts_for_nobody_as_idle() {
 }
 
 #[test]
+fn whoever_is_told_to_try_help_gets_it_within_a_transaction_too() {
+    let Some(server) = Server::under_test(&["--cores", "1"], free_port()) else { return };
+    let mut connection = Connection::open(&server.address, Form::Arrays);
+    for name in
+        "ACL CLIENT CLUSTER COMMAND CONFIG LATENCY MEMORY MODULE OBJECT PUBSUB SLOWLOG".split(' ')
+    {
+        let command = format!("{name} HELP");
+        let help = connection.ask(&command);
+        assert!(
+            help[1].starts_with(&format!("+{name} <subcommand>")) && help.contains(&"+HELP".into())
+        );
+        let within = ["MULTI", &command, "EXEC"].map(|line| connection.ask(line));
+        assert_eq!(within[2][1..], help);
+    }
+}
+
+#[test]
 fn scripts_are_refused_plainly() {
     let Some(server) = Server::under_test(&["--cores", "1"], free_port()) else { return };
     let mut connection = Connection::open(&server.address, Form::Arrays);

@@ -535,7 +535,7 @@ commands! {
     /// Returns 1, as no value is shared.
     ObjectRefCount "OBJECT|REFCOUNT" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Describes these subcommands.
-    ObjectHelp "OBJECT|HELP" 2 "", None, Keys::NONE, ABOVE;
+    ObjectHelp "OBJECT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::KEYSPACE);
     /// Returns the bytes that a key takes with its value.
     MemoryUsage "MEMORY|USAGE" -3 "KEY [SAMPLES NUMBER]", Read, Keys::SECOND, READ_KEY;
     /// Returns where the node's memory is.
@@ -594,7 +594,7 @@ commands! {
     /// Closes connections.
     ClientKill "CLIENT|KILL" -3 "ADDRESS|FILTER VALUE [FILTER VALUE]...", None, Keys::NONE, CLIENTS;
     /// Describes these subcommands.
-    ClientHelp "CLIENT|HELP" 2 "", None, Keys::NONE, ABOVE;
+    ClientHelp "CLIENT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION);
     /// Returns which node answers for which slots.
     ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Returns the nodes, each with its slots.
@@ -628,7 +628,7 @@ commands! {
     /// Returns the keys of a command.
     CommandGetKeys "COMMAND|GETKEYS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION;
     /// Describes these subcommands.
-    CommandHelp "COMMAND|HELP" 2 "", None, Keys::NONE, ABOVE;
+    CommandHelp "COMMAND|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION);
     /// Returns settings.
     ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN;
     /// Changes settings, all or none.

@@ -82,6 +82,7 @@ impl RespDecoder {
                     keys.iter().for_each(|key| answer.bytes(key));
                 }))
             }
+            ClientHelp | CommandHelp => call.on_node(),
             CommandList => {
                 let commands = introspection::listed(arguments)?;
                 Ok(call.data(|answer| {

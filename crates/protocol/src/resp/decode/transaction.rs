@@ -76,6 +76,7 @@ impl RespCommand {
             }
             ClientGetRedir | ClientTrackingInfo | ClientUnblock | ClientNoEvict => true,
             Wait | BgSave | LastSave => true,
+            AclHelp | ClientHelp | ObjectHelp => true,
             AclWhoAmI | AclCat | AclUsers | AclList | AclLog => true,
             // In version 2 a subscriber may not give the commands that follow.
             _ if self.subscribes_to().is_some() => version3,
