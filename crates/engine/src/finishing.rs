@@ -1,6 +1,7 @@
 //! The last thing that happens to every answer.
 
 use crate::{Monitor, PrefixCounters};
+use ringlane_types::call::Function;
 use ringlane_types::request::{Operation, Request, Response};
 
 /// The final stage of every answer before it leaves the core that executed its request, for any
@@ -44,7 +45,10 @@ pub(crate) fn count_prefix(
     response: &Response<'_>,
 ) {
     match request.operation {
-        Operation::Get(_) if matches!(response, Response::OverAllowance { .. }) => {}
+        _ if matches!(response, Response::OverAllowance { .. }) => {}
+        Operation::Call(call) if call.function == Function::GetDel => {
+            prefixes.get(request.key, matches!(response, Response::Hit(_)));
+        }
         Operation::Get(_) => prefixes.get(request.key, matches!(response, Response::Hit(_))),
         Operation::Store(_) => prefixes.set(request.key),
         Operation::Delete(_) => prefixes.delete(request.key),

@@ -21,8 +21,8 @@ pub struct PrefixCounters {
     on: bool,
     delimiter: u8,
     prefixes: HashMap<Box<[u8]>, PrefixCounts>,
-    /// The Unix second up to which the windows have moved on.
-    second: u64,
+    /// The Unix second up to which the windows have moved on, once they were told the time.
+    second: Option<u64>,
 }
 
 /// Reads of the keys of one prefix.
@@ -72,7 +72,7 @@ impl Default for PrefixCounters {
 impl PrefixCounters {
     /// No counts yet; prefixes end at `delimiter`.
     pub fn new(delimiter: u8) -> Self {
-        Self { on: false, delimiter, prefixes: HashMap::default(), second: 0 }
+        Self { on: false, delimiter, prefixes: HashMap::default(), second: None }
     }
 
     /// The byte at which a prefix ends.
@@ -97,8 +97,9 @@ impl PrefixCounters {
 
     /// Moves the windows on to this Unix second. Call it at least once a second.
     pub fn advance(&mut self, second: u64) {
+        let before = self.second.replace(second).unwrap_or(second);
         for (window, length) in PREFIX_WINDOWS.into_iter().enumerate() {
-            let halves = (second / (length / 2)).saturating_sub(self.second / (length / 2));
+            let halves = (second / (length / 2)).saturating_sub(before / (length / 2));
             for _ in 0..halves.min(MARKS as u64) {
                 for PrefixCounts { reads, marks, .. } in self.prefixes.values_mut() {
                     marks[window].rotate_left(1);
@@ -106,7 +107,6 @@ impl PrefixCounters {
                 }
             }
         }
-        self.second = second;
     }
 
     /// Counts a read.
@@ -237,6 +237,10 @@ mod tests {
                 );
             }
         }
+        let mut fresh = PrefixCounters { on: true, ..PrefixCounters::default() };
+        fresh.get(b"a:1", true);
+        fresh.advance(3000);
+        assert_eq!(recent(&fresh)[0].gets, 1, "before the first look at the clock");
         let mut sum = counters.clone();
         sum.add(&counters);
         assert_eq!(recent(&sum)[0], PrefixReads { gets: 30, hits: 10 });
