@@ -1,5 +1,7 @@
 //! How the real server's life begins and ends: signals, the pid file, the unix socket's path.
 
+#[path = "lifecycle/journal.rs"]
+mod journal;
 mod live;
 #[path = "lifecycle/loading.rs"]
 mod loading;

@@ -36,6 +36,9 @@ fn difference(command: RespCommand) -> &'static str {
         BgSave => {
             "Needs `--snapshot-dir`. No fork, so not of one moment: see [restart.md](restart.md)."
         }
+        BgRewriteAof => {
+            "Needs `--log-dir`. Takes a snapshot: see [restart.md](restart.md#the-log-of-writes)."
+        }
         BitField | BitFieldRo => "At most 2,048 operations at once.",
         Rename | RenameNx | Move => {
             "The value is stored anew before the old one is removed, which needs memory for both. \
@@ -171,7 +174,6 @@ const MISSING: &[(&str, &str)] = &[
         "Scripts and functions do not run",
         "EVAL EVALSHA EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION SCRIPT",
     ),
-    ("There are snapshots, but no log of writes", "BGREWRITEAOF"),
     (
         "Nodes have a protocol of their own, and any node answers for any key",
         "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",

@@ -265,10 +265,11 @@ def exercise_secrets(start, directory, server_path):
 
 
 def exercise_snapshots(start, directory):
-    """Snapshots by command and at shutdown, older ones removed, and a start with the last one."""
+    """Snapshots by command and at shutdown, older ones removed, and a start with the last one and its log."""
     for is_first in (True, False):
         port = free_port()
-        server = start("-p", port, "-m", 64, "--snapshot-dir", f"{directory}/snapshots", "--snapshot-keep", 1)
+        server = start("-p", port, "-m", 64, "--snapshot-dir", f"{directory}/snapshots", "--snapshot-keep", 1,
+                       "--log-dir", f"{directory}/log", "--fsync", "always")
         client = Client(("127.0.0.1", port))
         assert (b"VALUE" in client.ask(b"get kept\r\n")) != is_first
         client.set_and_get(b"kept", b"v" * 300_000)

@@ -116,6 +116,9 @@ mod tests {
             snapshot-compression = "lz4"
             snapshot-max-age = "1h"
             snapshot-strict = true
+            log-dir = "/var/lib/ringlane"
+            fsync = "always"
+            log-rewrite-size = "1GiB"
             serve-while-loading = true
             pid-file = "/tmp/ringlane.pid"
             cluster-listen = "0.0.0.0:7000"

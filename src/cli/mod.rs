@@ -18,6 +18,7 @@ mod cluster;
 mod dialling;
 mod file;
 mod inquire;
+mod journal;
 mod key_file;
 mod memcached;
 mod operate;

@@ -79,6 +79,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         prefix_delimiter: settings.prefix_delimiter.map(|delimiter| delimiter.0),
         notifications: notifications(&settings),
         snapshots: super::snapshots::resolve(&settings)?,
+        journal: super::journal::resolve(&settings)?,
         pid_file: settings.pid_file,
         queues: Queues::for_cores(cpus.len()),
         cluster,

@@ -293,6 +293,17 @@ pub struct Settings {
     /// Refuse to start if the newest snapshot is faulty, too old or too large
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = SNAPSHOTS)]
     pub snapshot_strict: Option<bool>,
+    /// Log every write there, and replay the log at the start; also the default of --snapshot-dir
+    #[arg(long, value_name = "DIR", help_heading = SNAPSHOTS)]
+    pub log_dir: Option<PathBuf>,
+    /// When that log is synced: always (before each answer), everysec or no [default: everysec]
+    #[arg(long, value_name = "WHEN", help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "text")]
+    pub fsync: Option<super::journal::FsyncName>,
+    /// Take a snapshot when that log has grown by this, and by the last one's size [default: 64MiB]
+    #[arg(long, value_name = "SIZE", help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "text")]
+    pub log_rewrite_size: Option<MemorySize>,
     /// While a snapshot is loaded, answer reads with misses and take writes, instead of refusing both
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = SNAPSHOTS)]
     pub serve_while_loading: Option<bool>,
@@ -457,7 +468,7 @@ const TLS: &str = "TLS";
 const CORES: &str = "Cores";
 const ITEMS: &str = "Items";
 const CLIENTS: &str = "What clients may do";
-const SNAPSHOTS: &str = "Snapshots";
+const SNAPSHOTS: &str = "Snapshots and the log of writes";
 const CLUSTER: &str = "Cluster";
 const LOG: &str = "Log and statistics";
 

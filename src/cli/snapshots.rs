@@ -21,7 +21,7 @@ mod merging;
 
 /// The settings of snapshots, if they are taken.
 pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, CliError> {
-    let Some(directory) = &settings.snapshot_dir else {
+    let Some(directory) = settings.snapshot_dir.as_ref().or(settings.log_dir.as_ref()) else {
         if settings.serve_while_loading == Some(true) {
             return Err(CliError(
                 "--serve-while-loading has no effect alone: give --snapshot-dir too".into(),

@@ -14,6 +14,7 @@ use std::time::Duration;
 mod address_limits;
 pub mod cluster;
 pub mod describe;
+mod journal;
 pub mod listener;
 pub mod live;
 mod memory;
@@ -27,6 +28,7 @@ pub mod values;
 
 pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
+pub use journal::{Fsync, JournalConfig};
 pub use listener::{ListenerKind, Reach, TransportKind};
 use notifications::Notifications;
 use ringlane_protocol::Limits;
@@ -168,6 +170,8 @@ pub struct Config {
     pub pid_file: Option<PathBuf>,
     /// Snapshots; `None` for a node that keeps nothing on disk.
     pub snapshots: Option<SnapshotConfig>,
+    /// The log of writes; `None` for a node without one.
+    pub journal: Option<JournalConfig>,
     /// Bounds of every queue and buffer.
     pub queues: Queues,
     /// Cluster settings. `None` for a standalone node.
@@ -324,6 +328,7 @@ impl Default for Config {
             notifications: Notifications::default(),
             pid_file: None,
             snapshots: None,
+            journal: None,
             queues: Queues::default(),
             cluster: None,
         }
@@ -427,6 +432,7 @@ impl Config {
         })?;
         self.check_addresses()?;
         self.check_memory()?;
+        self.journal.iter().try_for_each(|it| it.check(self.snapshots.as_ref()))?;
         self.snapshots.iter().try_for_each(|it| it.check(self.cluster.is_some()))?;
         require(self.connections_max > 0, || {
             "0 connections would serve no client: allow at least 1".into()

@@ -28,6 +28,8 @@ pub enum StallCause {
     Tls,
     /// It sent answers and closed connections.
     Sending,
+    /// It waited for the log of writes.
+    Log,
     /// Nothing: it was off its CPU in the middle of a turn.
     Descheduled,
     /// Nothing: it was woken late.
@@ -36,7 +38,7 @@ pub enum StallCause {
 
 impl StallCause {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Requests,
         Self::NodeCommand,
         Self::Transactions,
@@ -45,6 +47,7 @@ impl StallCause {
         Self::Notifications,
         Self::Tls,
         Self::Sending,
+        Self::Log,
         Self::Descheduled,
         Self::LateWakeUp,
     ];
@@ -60,6 +63,7 @@ impl StallCause {
             Self::Notifications => "notifications",
             Self::Tls => "tls",
             Self::Sending => "sending",
+            Self::Log => "log",
             Self::Descheduled => "descheduled",
             Self::LateWakeUp => "late-wake-up",
         }

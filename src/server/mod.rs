@@ -32,12 +32,14 @@ mod control_executor;
 mod control_mesh;
 pub mod core_message;
 mod core_state;
+mod directory_lock;
 pub mod doorbell;
 mod executor;
 mod gathering;
 mod glommio_fd;
 pub mod host;
 mod http;
+mod journal;
 mod layer;
 mod links;
 mod listener;
@@ -62,6 +64,7 @@ mod sampler;
 mod scratch;
 pub mod secret_file;
 mod sending;
+mod shared_journal;
 mod shared_snapshots;
 pub mod signals;
 pub mod snapshots;
@@ -313,6 +316,9 @@ fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecr
     engine.pubsub = PubSub::new(config.pubsub());
     engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
     engine.shard.put_off_long_calls();
+    if config.journal.is_some() {
+        engine.shard.expect_replay();
+    }
     if config.auth_file.is_some() {
         engine.check_rights();
     }

@@ -17,6 +17,7 @@ use super::clock::Clock;
 use super::doorbell::Doorbell;
 use super::quota::Quotas;
 use super::recovered::Recovered;
+use super::shared_journal::SharedJournal;
 use super::shared_snapshots::SharedSnapshots;
 use super::tls::Tls;
 use super::watchers::Watchers;
@@ -56,6 +57,8 @@ pub struct Node {
     pub(super) snapshots: Option<SharedSnapshots>,
     /// In a cluster, where the data comes from that it has loaded.
     pub(super) recovered: Recovered,
+    /// Its log of writes, if it has one.
+    pub(super) journal: Option<Arc<SharedJournal>>,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// Open connections of all cores.
@@ -131,6 +134,7 @@ impl Node {
             verification_wanted: Condvar::new(),
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             recovered: Recovered::default(),
+            journal: config.journal.as_ref().map(|config| Arc::new(SharedJournal::new(config))),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
             stalls: Mutex::default(),
@@ -317,7 +321,8 @@ impl Node {
 
     /// The state of its snapshots, if it takes any.
     pub fn snapshot_status(&self) -> Option<SnapshotStatus> {
-        self.snapshots.as_ref().map(SharedSnapshots::status)
+        let journal = self.journal.as_deref().map(SharedJournal::status);
+        Some(SnapshotStatus { journal, ..self.snapshots.as_ref()?.status() })
     }
 
     /// When the first of its TLS certificates expires, in Unix seconds.

@@ -36,6 +36,18 @@ impl Recovered {
         state.provenance = all;
     }
 
+    /// The log has been replayed behind what was loaded, and these `marks` take the place of its provenance. It lacks
+    /// the tombstones that that lacked, and those before `horizon`.
+    pub(super) fn renew<'m>(&self, marks: impl Iterator<Item = &'m Vec<u8>>, horizon: Instant) {
+        let before = std::mem::take(&mut *self.state()).provenance;
+        marks.for_each(|mark| self.add(mark));
+        if let Some(provenance) = &mut self.state().provenance {
+            let before = before.filter(|it| it.lineage == provenance.lineage);
+            provenance.horizon =
+                provenance.horizon.max(before.map_or(horizon, |it| it.horizon.max(horizon)));
+        }
+    }
+
     /// A core has loaded all that it will. It drops that if it cannot be used.
     pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
         let mut state = self.state();

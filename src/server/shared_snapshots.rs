@@ -41,7 +41,8 @@ impl SharedSnapshots {
 
     /// Their state now.
     pub(super) fn status(&self) -> SnapshotStatus {
-        self.state().status.clone()
+        let state = self.state();
+        SnapshotStatus { is_scheduled: state.is_wanted, ..state.status.clone() }
     }
 
     /// Whether one is being taken, or about to be.

@@ -14,6 +14,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
+use super::journal::{JournalDirectory, JournalKeeper};
 use super::node::Node;
 use super::prefault;
 use super::shared_snapshots::SharedSnapshots;
@@ -24,6 +25,7 @@ mod core;
 mod direct;
 pub mod directory;
 mod loading;
+mod replaying;
 mod saving;
 
 pub(super) use self::core::CoreSnapshots;
@@ -44,6 +46,9 @@ pub(super) struct Keeper {
     orders: Vec<Sender<Order>>,
     /// Has no messages: it ends when all cores have stopped serving.
     serving: Receiver<()>,
+    /// On a node that logs its writes: where, until the log has been replayed; then who writes it.
+    journal_directory: Option<JournalDirectory>,
+    journal: Option<Arc<JournalKeeper>>,
 }
 
 impl Keeper {
@@ -53,15 +58,18 @@ impl Keeper {
     /// A sentence that says why it cannot be used.
     pub(super) fn open(config: &Config) -> Result<(Option<Self>, IntoIter<CoreSnapshots>), String> {
         let cores = config.core_count();
+        let journal_directory =
+            config.journal.as_ref().map(|it| JournalDirectory::take(&it.directory));
+        let journal_directory = journal_directory.transpose()?;
         let Some(config) = &config.snapshots else { return Ok(Default::default()) };
         let directory = SnapshotDirectory::take(&config.directory)?;
         let (serves, serving) = mpsc::channel();
         let (orders, cores): (_, Vec<_>) =
             (0..cores).map(|_| CoreSnapshots::new(serves.clone())).unzip();
-        Ok((
-            Some(Self { config: config.clone(), directory, hash_seed: 0, orders, serving }),
-            cores.into_iter(),
-        ))
+        let (config, journal) = (config.clone(), None);
+        let keeper =
+            Self { config, directory, hash_seed: 0, orders, serving, journal_directory, journal };
+        Ok((Some(keeper), cores.into_iter()))
     }
 
     /// Loads the newest snapshot that is sound and lets the cores serve. From then on a thread takes snapshots; it
@@ -76,7 +84,10 @@ impl Keeper {
         hash_seed: u64,
     ) -> Result<Option<JoinHandle<Result<(), String>>>, String> {
         self.hash_seed = hash_seed;
-        self.load(&node, hash_seed)?;
+        let loaded = self.load(&node, hash_seed)?;
+        if !node.is_stopping() {
+            self.replay(&node, hash_seed, loaded)?;
+        }
         if node.is_stopping() {
             return Ok(None);
         }
@@ -99,7 +110,8 @@ impl Keeper {
             }
         }
         let _ = self.serving.recv();
-        self.attempt(node, true)
+        self.attempt(node, true)?;
+        self.journal.as_ref().and_then(|journal| journal.fatal_failure()).map_or(Ok(()), Err)
     }
 
     /// Waits until a snapshot is due. False if the node stops.

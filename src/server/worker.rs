@@ -28,6 +28,7 @@ use super::outbound::Outbound;
 use super::prefault::Prefaulter;
 use super::quota::QuotaShare;
 use super::sending::Sending;
+use super::shared_journal::Clearance;
 use super::snapshots::CoreSnapshots;
 use crate::config::{ListenerKind, Reach};
 use crate::latency::StallCause;
@@ -35,6 +36,7 @@ use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
 
 mod idling;
+mod journaling;
 mod saving;
 
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
@@ -68,6 +70,8 @@ pub(super) struct Worker {
     core: CoreState,
     /// Its cluster I/O, on a cluster node.
     cluster: Option<Box<CoreCluster>>,
+    /// Its end of the log of writes, if there is one.
+    journal: Option<journaling::CoreJournal>,
     acceptors: Acceptors,
     events: Vec<NetEvent>,
     /// Bytes that this turn has received into buffers.
@@ -119,6 +123,7 @@ impl Worker {
         Self {
             net,
             mesh,
+            journal: core.node.journal.clone().map(journaling::CoreJournal::new),
             core,
             cluster,
             acceptors: Acceptors::new(listeners),
@@ -176,6 +181,7 @@ impl Worker {
         let core = &mut self.core;
         core.begin_turn(core.node.clock.now_with_micros());
         Rc::get_mut(&mut core.scratch).expect("borrowed within a turn only").reset();
+        self.journal.iter().for_each(|journal| journal.instruct(core));
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
         core.end_part(StallCause::Tls);
         let mut events = mem::take(&mut self.events);
@@ -255,6 +261,7 @@ impl Worker {
     /// Ends a turn: hands over what it has for other cores, clients and other nodes. True if work is left.
     #[inline]
     fn send_all(&mut self) -> bool {
+        self.end_journal_turn();
         // Before the sends, which take a while: other cores can process it meanwhile.
         let mut more = self.mesh.publish();
         while let Some(ring) = self.mesh.next_sleeper() {
@@ -262,9 +269,13 @@ impl Worker {
         }
         self.police();
         self.core.tell_watchers();
+        let clearance = self.clearance();
+        if clearance == Clearance::Later {
+            return true;
+        }
         self.sending.send(&mut self.core, &mut self.net);
         more |= self.core.tell_watchers_late();
-        if let Some(cluster) = &mut self.cluster {
+        if let Some(cluster) = self.cluster.as_mut().filter(|_| clearance == Clearance::Now) {
             cluster.links.set_forward_room(self.core.engine.forward_room());
             more |= cluster.flush(&mut self.net, &mut self.mesh);
         }
@@ -570,7 +581,9 @@ impl Worker {
     /// done.
     fn wind_down(&mut self) -> bool {
         self.core.close_all(self.core.node.stopping_for() > Duration::from_secs(3));
-        self.sending.send(&mut self.core, &mut self.net);
+        if self.clearance() != Clearance::Later {
+            self.sending.send(&mut self.core, &mut self.net);
+        }
         self.core.connections.count() == 0 || self.core.node.stopping_for() > Duration::from_secs(4)
     }
 }

@@ -184,7 +184,23 @@ fn persistence(snapshot: &Snapshot<'_>, text: &mut String) {
         rdb_saves = status.saves,
         rdb_last_load_keys_expired = status.loaded.expired,
         rdb_last_load_keys_loaded = status.loaded.items,
-        aof_enabled = 0,
+        aof_enabled = u8::from(status.journal.is_some()),
+    }
+    let Some(journal) = &status.journal else { return };
+    // Each snapshot is a rewrite.
+    lines! { text:
+        aof_rewrite_in_progress = u8::from(status.saving_since.is_some()),
+        aof_rewrite_scheduled = u8::from(status.is_scheduled),
+        aof_last_rewrite_time_sec = seconds(status.last_duration),
+        aof_current_rewrite_time_sec = seconds(status.saving_since.map(|at| snapshot.now.since(at))),
+        aof_last_bgrewrite_status = if status.failure.is_some() { "err" } else { "ok" },
+        aof_rewrites = status.saves,
+        aof_last_write_status = if journal.failure.is_some() { "err" } else { "ok" },
+        aof_current_size = journal.base_bytes + journal.bytes,
+        aof_base_size = journal.base_bytes,
+        aof_buffer_length = journal.queued_bytes,
+        aof_delayed_fsync = journal.delays,
+        aof_fsyncs = journal.syncs,
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a node tells of its snapshots.
+//! What a node tells of its snapshots and its log of writes.
 
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ pub struct SnapshotStatus {
     pub loading_bytes: (u64, u64),
     /// What the start has found in the one that it loaded.
     pub loaded: LoadTally,
+    /// One has been asked for, and not begun.
+    pub is_scheduled: bool,
     /// While one is written: since when.
     pub saving_since: Option<Instant>,
     /// When the newest one that this process has written or loaded was complete.
@@ -26,6 +28,31 @@ pub struct SnapshotStatus {
     /// Its bytes.
     pub last_bytes: u64,
     /// Why the last attempt has failed, if it has.
+    pub failure: Option<String>,
+    /// The log that follows them, if there is one.
+    pub journal: Option<JournalStatus>,
+}
+
+/// The state of a node's log of writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JournalStatus {
+    /// Bytes of its segments.
+    pub bytes: u64,
+    /// Bytes of the snapshot that it follows.
+    pub base_bytes: u64,
+    /// Bytes that wait for the writer.
+    pub queued_bytes: u64,
+    /// Bytes that this process has added.
+    pub written_bytes: u64,
+    /// How often it was synced.
+    pub syncs: u64,
+    /// How long that took.
+    pub sync_time: Duration,
+    /// How often a core has waited for room.
+    pub delays: u64,
+    /// How often the disk has begun to fail.
+    pub failures: u64,
+    /// Why it cannot be written, while it cannot.
     pub failure: Option<String>,
 }
 

@@ -16,6 +16,7 @@ use ringlane_types::key::Database;
 
 mod aliases;
 mod cluster;
+mod journal;
 mod latency;
 mod usage;
 
@@ -32,6 +33,7 @@ pub fn render(snapshot: &Snapshot<'_>, aliases: Aliases) -> String {
     per_command(snapshot, &mut page);
     latency::render(snapshot, &mut page);
     usage::render(snapshot, &mut page);
+    journal::render(snapshot, &mut page);
     per_core(snapshot, &mut page);
     per_class(snapshot, &mut page);
     cluster::render(snapshot, &mut page);

@@ -61,6 +61,7 @@ impl Answer {
             | Response::Uncertain
             | Response::Busy
             | Response::Loading
+            | Response::Unlogged
             | Response::Forbidden => Answer::Unclear,
             Response::OverAllowance { value_bytes, request } => {
                 Answer::Over(*value_bytes, request.to_vec())

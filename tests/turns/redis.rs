@@ -211,6 +211,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         // Refused here; `benches/snapshot.py` measures the turns of a snapshot.
         Save => &[(FLOOD, "SAVE")],
         BgSave => &[(FLOOD, "BGSAVE")],
+        BgRewriteAof => &[(FLOOD, "BGREWRITEAOF")],
         LastSave => &[(FLOOD, "LASTSAVE")],
         Acl => &[(LONG, "ACL {key}")],
         AclWhoAmI => &[(FLOOD, "ACL WHOAMI")],

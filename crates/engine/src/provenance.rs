@@ -32,6 +32,8 @@ impl Engine {
     pub fn restore(&mut self, provenance: Option<&Provenance>, now: Instant) {
         match provenance {
             Some(it) => self.coordinate(now, &mut NoPeers, |core, turn| core.restore(it, turn)),
+            // In the log, all cores have to say so.
+            None if self.shard.has_journal() => self.forget_loaded(),
             None if self.shard.record_count() > 0 || self.transactions.next_flush().is_some() => {
                 self.forget_loaded();
             }

@@ -44,6 +44,7 @@ use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
 mod clustered;
 pub(crate) mod execution;
 mod flush;
+mod journaling;
 mod locking;
 pub(crate) mod locks;
 mod lone;
@@ -83,6 +84,8 @@ pub struct Transaction {
     is_inspection: bool,
     /// It is a single request of a pipeline.
     is_lone: bool,
+    /// The journal has a part of its changes.
+    is_open: bool,
     /// The request that is due, if a part of it has been performed.
     unfinished: Option<LongCall>,
     /// What is done with their values, if anything.
@@ -150,7 +153,7 @@ enum Verdict {
     Changed,
     /// Nothing was done: its answers may need this many bytes.
     NeedsRoom(usize),
-    /// A cluster has not performed it, or may not have: see `failure`.
+    /// It could not be logged; or a cluster has not performed it, or may not have: see `failure`.
     Failed,
 }
 
@@ -182,6 +185,8 @@ pub(crate) struct Transactions {
     databases: DatabaseMap,
     /// No client may flush.
     forbids_flushes: bool,
+    /// On a node that logs its writes.
+    journaling: Option<Box<journaling::Journaling>>,
 }
 
 impl Transactions {
@@ -196,6 +201,7 @@ impl Transactions {
             saved_until: None,
             databases: DatabaseMap::default(),
             forbids_flushes: false,
+            journaling: None,
         }
     }
 
@@ -223,6 +229,7 @@ impl Transaction {
             number: 0,
             is_inspection,
             is_lone: false,
+            is_open: false,
             unfinished: None,
             transfer: None,
             on_all_keys: None,
@@ -402,7 +409,7 @@ impl Engine {
         }
         // These have locks that others wait for.
         while let Some(mut transaction) = self.transactions.performing.pop_front() {
-            match self.advance(&mut transaction, now, budget) {
+            match self.advance_in_journal(&mut transaction, now, budget) {
                 Ok(core) => pass_on(core, transaction),
                 Err(_) => {
                     self.transactions.performing.push_front(transaction);
@@ -414,11 +421,12 @@ impl Engine {
             && let Some(mut transaction) = self.transactions.locking.pop_front()
         {
             // Short ones do not look at it themselves.
-            if *budget == 0 {
+            if *budget == 0 || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
+            {
                 self.transactions.locking.push_front(transaction);
                 return true;
             }
-            match self.advance(&mut transaction, now, budget) {
+            match self.advance_in_journal(&mut transaction, now, budget) {
                 Ok(core) => pass_on(core, transaction),
                 Err(pause) => {
                     let queue = match transaction.phase {
@@ -505,6 +513,7 @@ impl Engine {
                     None => outcome = self.perform_part(transaction, now, budget),
                 },
                 (Verdict::Performed, Some(_), _) => self.make_changes(transaction, now),
+                (_, _, Some(_)) => self.transactions.is_closed = false,
                 _ => {}
             }
             self.shard.sign_changes(noted, transaction.client.number());

@@ -295,6 +295,8 @@ pub enum AdminAnswer {
     Forbidden(Denial),
     /// The node is loading its items.
     Loading,
+    /// The node cannot write its log.
+    Unlogged,
     /// Statistics or log streams of that name do not exist.
     Unknown,
     /// `stats detail` with an unknown argument.

@@ -28,13 +28,14 @@ const REDIS: usize = 3;
 const HTTP: usize = 4;
 
 /// The codes with which errors begin: Redis', then memcached's. The last one stands for any other.
-pub const ERROR_CODES: [&str; 14] = [
+pub const ERROR_CODES: [&str; 15] = [
     "ERR",
     "NOAUTH",
     "NOPERM",
     "NOPROTO",
     "NOREPLICAS",
     "LOADING",
+    "MISCONF",
     "OOM",
     "TRYAGAIN",
     "WRONGPASS",
@@ -289,7 +290,7 @@ impl CommandStats {
             Decoder::Text(_) | Decoder::Undecided | Decoder::Known(_) => {
                 let mut words = command.split(|byte| byte.is_ascii_whitespace());
                 let name = words.find(|word| !word.is_empty()).unwrap_or_default();
-                let is_error = ERROR_CODES[9..12].contains(&ERROR_CODES[error_code(answer)]);
+                let is_error = ERROR_CODES[11..14].contains(&ERROR_CODES[error_code(answer)]);
                 let command = MemcachedCommand::named(name).map(|command| (TEXT, command as u8));
                 (command, is_error.then_some(answer))
             }
@@ -411,6 +412,7 @@ impl Failure {
             | Response::Uncertain
             | Response::Forbidden
             | Response::Loading
+            | Response::Unlogged
             | Response::Busy => Self::known(form, response),
             Response::Miss => {
                 let (protocol, code) = place(form);
@@ -442,6 +444,7 @@ impl Failure {
             (REDIS, Response::Forbidden) => b"NOPERM",
             (REDIS, Response::Busy) => b"TRYAGAIN",
             (REDIS, Response::Loading) => b"LOADING",
+            (REDIS, Response::Unlogged) => b"MISCONF",
             (REDIS, Response::WrongType) => b"WRONGTYPE",
             (REDIS, _) => b"ERR",
             (_, Response::NonNumeric | Response::WrongType | Response::Forbidden) => {

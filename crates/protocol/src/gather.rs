@@ -22,6 +22,7 @@ pub(crate) enum Failure {
     Busy,
     Forbidden,
     Loading,
+    Unlogged,
 }
 
 /// What a part adds to the answer of its command: the number of keys for which something was found or
@@ -47,6 +48,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::Uncertain => Failure::Uncertain,
         Response::Busy => Failure::Busy,
         Response::Loading => Failure::Loading,
+        Response::Unlogged => Failure::Unlogged,
         Response::Forbidden => Failure::Forbidden,
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Data(mut data) => match data.next() {

@@ -553,3 +553,4 @@ pub fn encode_stats_text(reply: &Reply<'_>, text: &[u8], out: &mut impl Output) 
 }
 
 const NO_STATS: &str = "Redis' protocol and HTTP do not ask for memcached's statistics";
+const UNLOGGED: &str = "the log cannot be written, not performed";

@@ -96,7 +96,12 @@ impl RespQuery<'_> {
                     | Self::Redirect(_)
                     | Self::Unblock { .. }
                     | Self::Acl(_)
-                    | Self::Save(SaveQuery::Wait | SaveQuery::Begin | SaveQuery::Schedule)
+                    | Self::Save(
+                        SaveQuery::Wait
+                            | SaveQuery::Begin
+                            | SaveQuery::Schedule
+                            | SaveQuery::Rewrite
+                    )
                     | Self::SlowLog(SlowLogQuery::Reset)
             )
     }
@@ -125,6 +130,8 @@ pub enum SaveQuery {
     Begin,
     /// BGSAVE SCHEDULE: begins one, after that which is under way.
     Schedule,
+    /// BGREWRITEAOF: the same, for the sake of the log.
+    Rewrite,
     /// LASTSAVE: when the last one was complete.
     Last,
 }

@@ -179,7 +179,7 @@ impl Shard {
     pub fn follow_changes(&mut self, follow: bool) {
         if follow != self.is_followed() {
             self.feed = follow.then(Box::default);
-            self.is_watched = follow || self.saving.is_some();
+            self.is_watched = follow || self.saving.is_some() || self.journal.is_some();
         }
         self.has_work = true;
     }
@@ -259,6 +259,7 @@ impl Shard {
 
     /// Notes the key of a request that may change its record.
     pub(super) fn note_request(&mut self, request: &Request<'_>, now: Instant) {
+        self.journal_request(request, now);
         if self.feed.is_some() && request.operation.may_change() {
             let (event, terms) = (KeyEvent::of(&request.operation), Terms::of(&request.operation));
             self.note_change((request.key, request.hash), Cause::Client, event, terms, now);
@@ -278,6 +279,9 @@ impl Shard {
     /// Notes the key of a record that another replica sent.
     #[inline]
     pub(super) fn note_replica(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
+        if self.journal.is_some() {
+            self.journal_replica(key, hash, now);
+        }
         if self.feed.is_some() {
             let terms = Terms { names_version: false, names_deadline: true };
             self.note_change((key, hash), Cause::Replica, KeyEvent::Set, terms, now);
@@ -287,6 +291,7 @@ impl Shard {
     /// Notes that a replica gives up a record, of which clients need not know.
     pub(super) fn note_dropped(&mut self, key: &[u8], hash: KeyHash) {
         self.settle_changes();
+        self.journal_drop(key, hash);
         if let Some(feed) = &mut self.feed {
             feed.note(key, hash, Cause::Replica, Becomes::Gone(None));
         }
@@ -316,6 +321,7 @@ impl Shard {
     #[inline(never)]
     pub(super) fn note_removal(&mut self, head: &Head, reason: RemovalReason) {
         self.note_unsaved(head, reason);
+        self.journal_removal(head, reason);
         let (cause, event) = match reason {
             RemovalReason::Evicted => (Cause::Eviction, KeyEvent::Evicted),
             RemovalReason::Expired => (Cause::Expiry, KeyEvent::Expired),
@@ -336,6 +342,7 @@ impl Shard {
 
     /// Notes a flush.
     pub(super) fn note_flush(&mut self, databases: Databases, version: Option<u64>) {
+        self.journal_flush(databases, version);
         // A flush up to a version is saved as that, since newer records outlive it.
         if let (Some(saving), None) = (&mut self.saving, version) {
             saving.note_flush(databases);

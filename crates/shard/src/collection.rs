@@ -179,6 +179,9 @@ impl Shard {
         if self.has_tombstones() {
             return Response::Data(Data(NOT_REPLICATED));
         }
+        if long.has_changed {
+            self.journal_whole();
+        }
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
         if !reads && !self.make_index_room(request.hash, now) {
@@ -195,6 +198,9 @@ impl Shard {
         }
         long.begin_slice(found.is_some(), &mut self.scratch.answer);
         let head = found.map(|(_, head)| head);
+        if !long.has_changed {
+            long.before = head.map(|head| head.version);
+        }
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
         let has_elements = collection.count() > 0;
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
@@ -206,6 +212,9 @@ impl Shard {
             return Response::OutOfMemory;
         }
         long.end_slice(has_elements, has_changed, &mut self.scratch.answer);
+        if self.journal.is_some() {
+            self.journal_slice(request, call, &long);
+        }
         let answer = &self.scratch.answer;
         let value_bytes = if long.progress.is_paused() {
             self.collections.lent = is_lent.then_some(long);

@@ -36,11 +36,13 @@ mod hiding;
 mod index;
 mod invariants;
 mod item;
+mod journal;
 mod loading;
 mod pages;
 mod prefetch;
 mod record;
 mod removal;
+mod replaying;
 mod saved_records;
 mod saving;
 mod sizes;
@@ -178,7 +180,11 @@ pub struct Shard {
     saving: Option<Box<saving::Saving>>,
     /// What clients have written, while the shard both loads and serves.
     hiding: Option<Box<hiding::Hiding>>,
-    /// Whether it or the feed has to hear of removals.
+    /// The records of this turn, on a node that logs its writes.
+    journal: Option<Box<journal::Journal>>,
+    /// Collections that wait for their deadline, until the log is replayed.
+    overdue: Option<Box<replaying::Overdue>>,
+    /// Whether a snapshot, the journal or the feed has to hear of removals.
     is_watched: bool,
     /// What functions write.
     scratch: Scratch,
@@ -252,6 +258,8 @@ impl Shard {
             evicted: None,
             saving: None,
             hiding: None,
+            journal: None,
+            overdue: None,
             is_watched: false,
             scratch: Scratch::default(),
             default_ttl: None,
@@ -281,7 +289,7 @@ impl Shard {
     #[inline]
     pub fn execute(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
         if self.has_work && self.prepare(request, now) {
-            return self.miss_concealed(request, now);
+            return self.turn_away(request, now);
         }
         match &request.operation {
             Operation::Get(get) => self.get(request, get, now),
@@ -334,12 +342,12 @@ impl Shard {
     #[inline(never)]
     fn prepare(&mut self, request: &Request<'_>, now: Instant) -> bool {
         self.run_deferred_free();
-        if self.conceals(request) {
+        if self.conceals(request) || self.is_unlogged(request) {
             return true;
         }
         self.note_request(request, now);
         // While changes are followed, each request may have some.
-        self.has_work = self.feed.is_some() || self.hiding.is_some();
+        self.has_work = self.feed.is_some() || self.hiding.is_some() || self.journal.is_some();
         false
     }
 

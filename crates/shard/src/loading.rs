@@ -12,6 +12,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::data::DataWriter;
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Databases;
 use ringlane_types::request::{Get, Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -83,6 +84,7 @@ impl Shard {
             let has_expired = saved.deadline.is_past(now) && saved.deadline != Deadline::PAST;
             return if has_expired { LoadOutcome::Expired } else { LoadOutcome::Done };
         }
+        let saved = &SavedItem { deadline: self.reprieve(record.key, saved, now), ..*saved };
         if saved.is_first {
             self.remove_record(key, hash);
         } else if self.find_settled(&request, now).is_err() {
@@ -103,6 +105,7 @@ impl Shard {
     pub fn forget_loaded(&mut self) {
         self.run_deferred_free();
         self.clear();
+        self.journal_flush(Databases::ALL, None);
         self.note_unknown_changes();
         self.forget_records();
         self.reset_counters();

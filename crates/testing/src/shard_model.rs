@@ -125,6 +125,7 @@ impl Answer {
             | Response::Uncertain
             | Response::Busy
             | Response::Loading
+            | Response::Unlogged
             | Response::Forbidden => {
                 unreachable!("a shard knows of no other replicas")
             }

@@ -398,6 +398,8 @@ pub enum Response<'s> {
     Forbidden,
     /// Any operation: the node is loading its items. It has not been executed.
     Loading,
+    /// Any write: the node cannot write its log. It has not been executed.
+    Unlogged,
 }
 
 impl Response<'_> {

@@ -23,8 +23,10 @@ impl CoreState {
         }
         let ReplyTo { token, sequence } = ReplyTo::of(&transaction.client);
         if transaction.has_all_keys() {
+            let answer =
+                if transaction.has_failed() { AdminAnswer::Unlogged } else { AdminAnswer::Done };
             return self.finish(token, sequence, &|reply, mut out| {
-                encode_admin(reply, AdminAnswer::Done, &mut out);
+                encode_admin(reply, answer, &mut out);
             });
         }
         if transaction.is_lone() {

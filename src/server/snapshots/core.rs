@@ -11,7 +11,10 @@ use ringlane_engine::{Engine, Service};
 use ringlane_snapshot::CoreSummary;
 use ringlane_types::time::Instant;
 
+mod journal_start;
 mod loading;
+
+pub(super) use journal_start::JournalStart;
 
 /// Length from which on a batch is handed over.
 const BATCH_BYTES: usize = 256 << 10;
@@ -24,6 +27,10 @@ const DELETION_BYTES_MAX: usize = 16 << 20;
 pub(super) enum Order {
     /// Load these batches until their senders are gone, then report.
     Load(Receiver<Vec<u8>>, Sender<LoadTally>, Box<LoadTerms>),
+    /// The same with changes that the log has.
+    Replay(Receiver<Vec<u8>>, Sender<LoadTally>),
+    /// Begin to log changes.
+    Journal(JournalStart),
     /// Drop what was loaded.
     Forget,
     /// Begin to serve, and then drop this.
@@ -134,8 +141,14 @@ impl CoreSnapshots {
             }
             Order::Abandon => self.abandon(engine),
             Order::Load(batches, report, terms) => {
+                let terms = Some(terms);
                 self.load = Some(Load { batches, report, terms, tally: LoadTally::default() });
             }
+            Order::Replay(batches, report) => {
+                self.load =
+                    Some(Load { batches, report, terms: None, tally: LoadTally::default() });
+            }
+            Order::Journal(start) => start.obey(engine, now),
             Order::Forget => engine.forget_loaded(),
             Order::Serve(_waiting) => {
                 engine.shard.show_loaded();

@@ -15,6 +15,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::direct::DirectReader;
+use crate::server::directory_lock::lock;
 use ringlane_snapshot::{BatchReader, SavedRecord, SnapshotFault, SnapshotManifest};
 
 pub(super) const MANIFEST: &str = "manifest";
@@ -137,11 +138,7 @@ impl SnapshotDirectory {
                 "cannot keep snapshots in {shown} ({error}): give --snapshot-dir a directory that this user can write to"
             )
         };
-        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unusable)?;
-        let mut options = OpenOptions::new();
-        let options = options.write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
-        let lock = options.open(path.join("lock")).map_err(unusable)?;
-        lock.try_lock().map_err(|error| match error {
+        let lock = lock(path, "lock").map_err(|error| match error {
             TryLockError::Error(error) => unusable(error),
             TryLockError::WouldBlock => format!(
                 "another process keeps its snapshots in {shown}: wait until it has ended, or give this one another --snapshot-dir"

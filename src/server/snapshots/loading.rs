@@ -40,13 +40,17 @@ struct Reading<'a> {
 }
 
 impl Keeper {
-    /// Loads the newest snapshot that is sound, if there is one.
-    pub(super) fn load(&self, node: &Node, hash_seed: u64) -> Result<(), String> {
+    /// Loads the newest snapshot that is sound, if there is one, and returns its manifest.
+    pub(super) fn load(
+        &self,
+        node: &Node,
+        hash_seed: u64,
+    ) -> Result<Option<SnapshotManifest>, String> {
         let generations = directory::generations(&self.config.directory)?;
         for generation in generations.iter().rev() {
             let refusal = match self.load_one(node, hash_seed, generation) {
-                Ok(()) => return Ok(()),
-                Err(_) if node.is_stopping() => return Ok(()),
+                Ok(manifest) => return Ok(Some(manifest)),
+                Err(_) if node.is_stopping() => return Ok(None),
                 Err(refusal) => refusal,
             };
             if self.config.is_strict {
@@ -60,13 +64,19 @@ impl Keeper {
         let level = if generations.is_empty() { log::Level::Info } else { log::Level::Warn };
         log::log!(
             level,
-            "starting empty: {} has no snapshot to load",
+            "starting {}: {} has no snapshot to load",
+            if node.journal.is_some() { "from the log" } else { "empty" },
             self.config.directory.display()
         );
-        Ok(())
+        Ok(None)
     }
 
-    fn load_one(&self, node: &Node, hash_seed: u64, generation: &Generation) -> Result<(), String> {
+    fn load_one(
+        &self,
+        node: &Node,
+        hash_seed: u64,
+        generation: &Generation,
+    ) -> Result<SnapshotManifest, String> {
         let (manifest, now, path) =
             (generation.manifest()?, node.clock.now(), generation.path.display());
         let age = now.since(manifest.begun);
@@ -103,7 +113,7 @@ impl Keeper {
         );
         let status = &mut shared(node).state().status;
         (status.loaded, status.saved_at) = (tally, Some(manifest.ended));
-        Ok(())
+        Ok(manifest)
     }
 
     /// Has all files read and the cores load their records, and tells of the progress meanwhile.

@@ -60,6 +60,7 @@ impl Keeper {
                 self.config.directory.display()
             );
         }
+        self.prune_journal(&manifest);
         Ok(manifest)
     }
 
@@ -75,7 +76,9 @@ impl Keeper {
             BatchWriter::new(DirectWriter::new(file), id, core as u32, self.config.compression)
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
+        self.mark_snapshot(id, is_final)?;
         let files = self.collect(node, &mut writers, is_final, changes)?;
+        self.cover_snapshot(is_final)?;
         let manifest = SnapshotManifest {
             id,
             release: env!("CARGO_PKG_VERSION").into(),

@@ -385,7 +385,7 @@ impl Engine {
         if core == here && transaction.is_short() && is_free {
             // Watchers are told with its answers, as of one that travels.
             let client = self.monitor().and_then(|monitor| monitor.current.take());
-            let home = self.advance(&mut transaction, now, &mut { u32::MAX });
+            let home = self.advance_in_journal(&mut transaction, now, &mut { u32::MAX });
             self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
             return execution.come_home(transaction);

@@ -57,6 +57,9 @@ impl Transaction {
     /// Passes on the answer of one that has come home, as if it came from another core.
     pub fn answer_lone(&mut self, databases: DatabaseMap, answer: impl FnOnce(&Response<'_>)) {
         assert!(self.is_lone && self.is_done());
+        if self.has_failed() {
+            return answer(&codec::decode_response(&self.failure).expect(OWN));
+        }
         let Verdict::NeedsRoom(bytes) = self.verdict else {
             return answer(&self.next_answer(self.parts[0].core));
         };

@@ -5,6 +5,7 @@ use super::decoded;
 use crate::Engine;
 use ringlane_shard::CollectionState;
 use ringlane_snapshot::CoreSummary;
+use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -15,17 +16,21 @@ impl Engine {
         if self.transactions.saved_until.is_none() {
             self.transactions.saved_until = Some(self.current_until(now));
         }
-        let transactions = &self.transactions;
-        let here = transactions.performing.iter().chain(&transactions.locking);
-        let unfinished = here.filter(|it| it.unfinished.is_some()).map(|it| {
-            let (message, _) = it.parts[it.due].requests.at(it.position).expect("it has begun");
-            decoded(message, &transactions.databases).hash
-        });
-        let changing: Vec<_> = unfinished.collect();
+        let changing: Vec<_> = self.unfinished_keys().collect();
         self.shard.save_slice(out, now, |hash| match changing.contains(&hash) {
             false => CollectionState::Whole,
             true if has_stopped => CollectionState::Torn,
             true => CollectionState::Changing,
+        })
+    }
+
+    /// The collections that a long command has done a part of its work on.
+    pub fn unfinished_keys(&self) -> impl Iterator<Item = KeyHash> {
+        let transactions = &self.transactions;
+        let here = transactions.performing.iter().chain(&transactions.locking);
+        here.filter(|it| it.unfinished.is_some()).map(|it| {
+            let (message, _) = it.parts[it.due].requests.at(it.position).expect("it has begun");
+            decoded(message, &transactions.databases).hash
         })
     }
 

@@ -157,6 +157,7 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
         }
         Response::Forbidden => (Status::NotAllowed, explained(b"permission denied")),
         Response::Loading => (Status::Unavailable, explained(b"loading")),
+        Response::Unlogged => (Status::Unavailable, explained(crate::UNLOGGED.as_bytes())),
         Response::Busy => {
             (Status::Unavailable, explained(b"too much waits for other nodes, not performed"))
         }
@@ -186,7 +187,9 @@ pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut 
         Some(Failure::OutOfMemory) => Status::OutOfMemory,
         Some(Failure::QuorumNotReached { .. }) => Status::QuorumNotReached,
         Some(Failure::Forbidden) => Status::NotAllowed,
-        Some(Failure::Uncertain | Failure::Busy | Failure::Loading) => Status::Unavailable,
+        Some(Failure::Uncertain | Failure::Busy | Failure::Loading | Failure::Unlogged) => {
+            Status::Unavailable
+        }
     };
     let count = gathered.count.to_le_bytes();
     if !is_silent(form, status) {
@@ -205,6 +208,7 @@ pub fn encode_admin(form: CompactForm, answer: AdminAnswer, out: &mut impl Outpu
         }
         AdminAnswer::Forbidden(_) => (Status::NotAllowed, "permission denied"),
         AdminAnswer::Loading => (Status::Unavailable, "loading"),
+        AdminAnswer::Unlogged => (Status::Unavailable, crate::UNLOGGED),
         AdminAnswer::LoginRefused => (Status::Unauthenticated, "wrong user or password"),
         AdminAnswer::Unknown => (Status::Invalid, "no such statistics"),
         // Only text commands have other outcomes.

@@ -41,6 +41,7 @@ pub(super) fn refusal(response: &Response<'_>) -> Refusal {
             ("504 Gateway Timeout", "outcome unknown: the node that keeps the key went away")
         }
         Response::Loading => (UNAVAILABLE, "loading"),
+        Response::Unlogged => ("507 Insufficient Storage", crate::UNLOGGED),
         Response::Forbidden => return FORBIDDEN,
         _ => unreachable!("no request of this protocol is answered so"),
     };

@@ -41,6 +41,7 @@ pub fn encode(
         Response::Data(_) => unreachable!("no command here calls a function"),
         Response::Forbidden => Status::AuthError,
         Response::Loading => return write_error(form, Status::Temporary, "Loading", out),
+        Response::Unlogged => return write_error(form, Status::Temporary, crate::UNLOGGED, out),
         Response::TooLarge => Status::TooLarge,
         Response::OutOfMemory if matches!(command, Some(Command::Incr | Command::Decr)) => {
             return write_error(form, Status::OutOfMemory, "Out of memory incrementing value", out);
@@ -64,6 +65,7 @@ pub fn encode_admin(form: MemcachedBinaryForm, answer: AdminAnswer, out: &mut im
         AdminAnswer::Done | AdminAnswer::StatsReset => return write_success(form, 0, b"", out),
         AdminAnswer::LoggedIn => return write_success(form, 0, b"Authenticated", out),
         AdminAnswer::Loading => return write_error(form, Status::Temporary, "Loading", out),
+        AdminAnswer::Unlogged => return write_error(form, Status::Temporary, crate::UNLOGGED, out),
         AdminAnswer::LoginRefused
         | AdminAnswer::Forbidden(_)
         | AdminAnswer::FlushNotAllowed

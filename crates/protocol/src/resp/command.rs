@@ -373,6 +373,8 @@ commands! {
     Save b"SAVE" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Begins a snapshot.
     BgSave b"BGSAVE" -1 "[SCHEDULE]", None, Keys::NONE, Each, ADMIN;
+    /// Begins a snapshot, which takes the place of the log so far.
+    BgRewriteAof b"BGREWRITEAOF" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Returns when the last snapshot was complete.
     LastSave b"LASTSAVE" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Returns how many other nodes have acknowledged writes.

@@ -16,6 +16,7 @@ const UNCERTAIN: &str = "ERR outcome unknown: the node that keeps the key went a
 const FORBIDDEN: &str = "NOPERM this user has no permissions for the command or its key";
 /// In Redis' own words, by which some clients know it.
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+const UNLOGGED: &str = "MISCONF Errors writing to the AOF file: not performed";
 const BUSY: &str = "TRYAGAIN too much waits for other nodes, not performed";
 
 pub(super) const WRONG_PASSWORD: &str =
@@ -112,6 +113,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
         Response::Forbidden => error(FORBIDDEN, out),
         Response::Busy => error(BUSY, out),
         Response::Loading => error(LOADING, out),
+        Response::Unlogged => error(UNLOGGED, out),
         Response::Data(data) => encode_data(form, &data, out),
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
     }
@@ -247,6 +249,7 @@ pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut imp
         Some(Failure::Forbidden) => error(FORBIDDEN, out),
         Some(Failure::Busy) => error(BUSY, out),
         Some(Failure::Loading) => error(LOADING, out),
+        Some(Failure::Unlogged) => error(UNLOGGED, out),
         Some(Failure::NotStored | Failure::Exists | Failure::NonNumeric | Failure::NotCreated) => {
             unreachable!("its parts have no conditions")
         }
@@ -267,6 +270,7 @@ pub fn encode_admin(answer: AdminAnswer, out: &mut impl Output) {
             error(&format!("NOPERM this user has no permissions for the {}", denial.name()), out);
         }
         AdminAnswer::Loading => error(LOADING, out),
+        AdminAnswer::Unlogged => error(UNLOGGED, out),
         AdminAnswer::LoginRefused => error(WRONG_PASSWORD, out),
         AdminAnswer::FlushNotAllowed => error("NOPERM flushing is switched off", out),
         AdminAnswer::CacheDumpNotAllowed => error("NOPERM listing keys is switched off", out),

@@ -271,6 +271,7 @@ const fn node_line(answer: AdminAnswer) -> &'static [u8] {
         AdminAnswer::LoggedIn => b"STORED\r\n",
         AdminAnswer::Forbidden(_) => super::encode::FORBIDDEN,
         AdminAnswer::Loading => super::encode::LOADING,
+        AdminAnswer::Unlogged => super::encode::UNLOGGED,
         AdminAnswer::LoginRefused => b"CLIENT_ERROR authentication failure\r\n",
         AdminAnswer::Unknown => b"ERROR\r\n",
         AdminAnswer::DetailUsage => b"CLIENT_ERROR usage: stats detail on|off|dump\r\n",

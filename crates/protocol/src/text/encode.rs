@@ -67,6 +67,7 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
         Response::Data(_) => unreachable!("no command here calls a function"),
         Response::Busy => BUSY,
         Response::Loading => LOADING,
+        Response::Unlogged => UNLOGGED,
         Response::Forbidden => FORBIDDEN,
         Response::Stored { .. } => b"STORED\r\n",
         Response::Hit(_) => b"TOUCHED\r\n",
@@ -95,6 +96,8 @@ pub(crate) fn quorum_not_reached(needed: u8, reached: u8, out: &mut impl Output)
 
 /// A request whose node went away.
 pub(crate) const BUSY: &[u8] = b"SERVER_ERROR too much waits for other nodes, not performed\r\n";
+/// The node cannot write its log.
+pub(crate) const UNLOGGED: &[u8] = b"SERVER_ERROR the log cannot be written, not performed\r\n";
 /// The node is loading its items.
 pub(crate) const LOADING: &[u8] = b"SERVER_ERROR loading\r\n";
 pub(crate) const UNCERTAIN: &[u8] =

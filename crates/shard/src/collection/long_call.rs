@@ -9,6 +9,8 @@ use std::mem;
 use crate::Shard;
 use crate::function::SCRATCH_BYTES_KEPT;
 use ringlane_collections::{Pace, SliceProgress};
+use ringlane_types::call::Call;
+use ringlane_types::request::Request;
 
 /// What is kept of a command between its slices. The default is one that is performed at once, however long it is.
 #[derive(Debug, Default)]
@@ -17,6 +19,8 @@ pub struct LongCall {
     pub(super) progress: SliceProgress,
     /// Whether any slice has changed the collection.
     pub(super) has_changed: bool,
+    /// The version that the collection had before that, if there was one.
+    pub(super) before: Option<u64>,
     /// Whether the last one has left an item.
     has_item: bool,
     /// Whether it has begun anew before.
@@ -59,6 +63,20 @@ impl Shard {
     /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES).
     pub fn put_off_long_calls(&mut self) {
         self.collections.puts_off_long = true;
+    }
+
+    /// Records a command in the journal after its last slice.
+    pub(super) fn journal_slice(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        long: &LongCall,
+    ) {
+        if long.progress.is_paused() {
+            self.journal_later();
+        } else if long.has_changed {
+            self.journal_call(request, call, long.before);
+        }
     }
 
     /// Has the next request, a command on a collection, go on with `call`.

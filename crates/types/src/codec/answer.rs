@@ -18,6 +18,7 @@ pub(super) const UNCERTAIN: u8 = 0x0e;
 pub(super) const OVER_ALLOWANCE: u8 = 0x0f;
 pub(super) const BUSY: u8 = 0x00;
 pub(super) const WRONG_TYPE: u8 = 0x20;
+pub(super) const UNLOGGED: u8 = 0x30;
 /// An answer of any type: the rest of the message.
 pub(super) const DATA: u8 = 0x10;
 

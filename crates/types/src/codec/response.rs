@@ -93,6 +93,7 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
             unreachable!("the core of the connection says so itself")
         }
         Response::Busy => writer.put(&[answer::BUSY]),
+        Response::Unlogged => writer.put(&[answer::UNLOGGED]),
         Response::Data(data) => {
             writer.put(&[answer::DATA]);
             writer.put(data.0);
@@ -194,6 +195,7 @@ pub fn decode_response(message: &[u8]) -> Result<Response<'_>, CodecError> {
             Response::OverAllowance { value_bytes, request: reader.rest() }
         }
         answer::BUSY => Response::Busy,
+        answer::UNLOGGED => Response::Unlogged,
         answer::DATA => Response::Data(Data(reader.rest())),
         _ => return Err(CodecError::Unknown),
     };

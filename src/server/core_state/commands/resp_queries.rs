@@ -92,7 +92,11 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let Config { memory_bytes, slow_log, .. } = *config;
     let schedule = config.snapshots.as_ref().map(|snapshots| snapshots.schedule.to_string());
     let mut settings = vec![
-        ("appendonly", "no".to_owned()),
+        ("appendonly", if config.journal.is_some() { "yes" } else { "no" }.to_owned()),
+        (
+            "appendfsync",
+            config.journal.as_ref().map(|it| it.fsync).unwrap_or_default().name().into(),
+        ),
         // Every node takes writes.
         ("replica-read-only", "no".to_owned()),
         ("slave-read-only", "no".to_owned()),

@@ -1,5 +1,5 @@
-//! SAVE, BGSAVE and LASTSAVE: another thread takes the snapshot. Only the client of SAVE waits for it, and is told
-//! the outcome at the next heartbeat.
+//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE: another thread takes the snapshot. Only the client of SAVE waits for it,
+//! and is told the outcome at the next heartbeat.
 
 use std::mem;
 
@@ -19,6 +19,14 @@ impl CoreState {
                 // As in Redis, the start counts until there is one.
                 let saved_at = self.node.snapshot_status().and_then(|status| status.saved_at);
                 answer.integer(saved_at.map_or(self.node.boot.0 / 1000, |at| at.as_secs()) as i64);
+            }
+            (SaveQuery::Rewrite, _) if self.node.journal.is_none() => {
+                answer.error("ERR this node has no log: start it with --log-dir");
+            }
+            (SaveQuery::Rewrite, Some(snapshots)) => {
+                let when = if snapshots.is_busy() { "scheduled" } else { "started" };
+                snapshots.request();
+                answer.word(&format!("Background append only file rewriting {when}"));
             }
             (_, None) => {
                 answer.error("ERR this node takes no snapshots: start it with --snapshot-dir")

@@ -25,7 +25,8 @@ const BATCH_PATIENCE: Duration = Duration::from_micros(100);
 pub(super) struct Load {
     pub(super) batches: Receiver<Vec<u8>>,
     pub(super) report: Sender<LoadTally>,
-    pub(super) terms: Box<LoadTerms>,
+    /// `None` for the changes that the log has.
+    pub(super) terms: Option<Box<LoadTerms>>,
     pub(super) tally: LoadTally,
 }
 
@@ -86,6 +87,9 @@ impl CoreSnapshots {
     fn load_batch(&mut self, engine: &mut Engine, now: Instant) -> bool {
         let Some(Load { batches, report, terms, tally }) = &mut self.load else { return false };
         match batches.recv_timeout(BATCH_PATIENCE) {
+            Ok(batch) if terms.is_none() => {
+                tally.left_out += engine.shard.replay_changes(&batch, now)
+            }
             Ok(batch) => engine.shard.load_records(&batch, now, |outcome| match outcome {
                 LoadOutcome::Done => {}
                 LoadOutcome::Expired => tally.expired += 1,
@@ -93,9 +97,11 @@ impl CoreSnapshots {
             }),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
-                tally.evicted = engine.shard.end_loading(terms.next_version, terms.chosen);
+                let (next_version, chosen) =
+                    terms.as_ref().map_or((0, now), |it| (it.next_version, it.chosen));
+                tally.evicted = engine.shard.end_loading(next_version, chosen);
                 tally.items = engine.shard.record_count();
-                engine.load_flushes(&terms.first_core, terms.chosen);
+                terms.iter().for_each(|terms| engine.load_flushes(&terms.first_core, chosen));
                 let _ = report.send(*tally);
                 self.load = None;
             }

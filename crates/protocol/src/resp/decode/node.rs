@@ -71,7 +71,9 @@ impl<'b> Invocation<'b, '_> {
                 patterns.into_iter().try_for_each(|pattern| checked_pattern(pattern).map(drop))?;
                 self.ask(RespQuery::Config(patterns))
             }
-            Save | BgSave | LastSave => self.ask(read_save(self.command, self.arguments)?),
+            Save | BgSave | BgRewriteAof | LastSave => {
+                self.ask(read_save(self.command, self.arguments)?)
+            }
             SwapDb => {
                 let databases = self.swapped_databases()?;
                 self.ask(RespQuery::SwapDatabases(databases))
@@ -157,11 +159,12 @@ impl<'b> Invocation<'b, '_> {
     }
 }
 
-/// SAVE, LASTSAVE, or BGSAVE with `[SCHEDULE]`.
+/// SAVE, LASTSAVE, BGREWRITEAOF, or BGSAVE with `[SCHEDULE]`.
 fn read_save(command: RespCommand, mut words: Arguments<'_>) -> Result<RespQuery<'_>, Refusal> {
     Ok(RespQuery::Save(match (command, words.next(), words.next()) {
         (RespCommand::Save, ..) => SaveQuery::Wait,
         (RespCommand::LastSave, ..) => SaveQuery::Last,
+        (RespCommand::BgRewriteAof, ..) => SaveQuery::Rewrite,
         (_, None, _) => SaveQuery::Begin,
         (_, Some(word), None) if word.eq_ignore_ascii_case(b"SCHEDULE") => SaveQuery::Schedule,
         _ => return Err(SYNTAX),

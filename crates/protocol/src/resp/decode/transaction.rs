@@ -75,7 +75,7 @@ impl RespCommand {
                 true
             }
             ClientGetRedir | ClientTrackingInfo | ClientUnblock | ClientNoEvict => true,
-            Wait | BgSave | LastSave => true,
+            Wait | BgSave | BgRewriteAof | LastSave => true,
             AclHelp | ClientHelp | ObjectHelp => true,
             AclWhoAmI | AclCat | AclUsers | AclList | AclLog => true,
             // In version 2 a subscriber may not give the commands that follow.

@@ -5,7 +5,7 @@ use super::{MetaForm, flags};
 use crate::line_buffer::LineBuffer;
 use crate::numbers::strict_u64;
 use crate::text::encode::{
-    BUSY, FORBIDDEN, LOADING, OUT_OF_MEMORY, OUT_OF_MEMORY_STORING, TOO_LARGE, UNCERTAIN,
+    BUSY, FORBIDDEN, LOADING, OUT_OF_MEMORY, OUT_OF_MEMORY_STORING, TOO_LARGE, UNCERTAIN, UNLOGGED,
     WRONG_TYPE, quorum_not_reached,
 };
 use crate::text::line::Tokens;
@@ -32,6 +32,7 @@ pub fn encode(
         Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
         Response::Busy => return out.bytes(BUSY),
         Response::Loading => return out.bytes(LOADING),
+        Response::Unlogged => return out.bytes(UNLOGGED),
         Response::Forbidden => return out.bytes(FORBIDDEN),
         Response::WrongType => return out.bytes(WRONG_TYPE),
         _ => {}

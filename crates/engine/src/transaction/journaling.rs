@@ -1,0 +1,178 @@
+//! What the journal needs to know of transactions: from when to when each is logged in part, and what those on all
+//! keys have made of the databases.
+//!
+//! Replay ends where no transaction is logged in part. So that such positions come, whoever waits for one can hold
+//! back those that take locks: the others wait for nobody, and end.
+//!
+//! While the journal cannot be written, a transaction that writes is refused on its way up, when nothing has been
+//! done. One that has passed is performed to its end.
+
+use std::time::Duration;
+
+use super::messages::encoded;
+use super::{Pause, Phase, Transaction, Verdict, decoded};
+use crate::Engine;
+use ringlane_journal::{JournalLayout, JournalReplay, JournalTurn};
+use ringlane_types::DatabaseMap;
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::request::Response;
+use ringlane_types::time::{Deadline, Instant};
+
+/// Less than the time for which a provenance vouches for later versions.
+const MARK_EVERY: Duration = Duration::from_secs(1);
+
+/// The state of a core that has a journal.
+#[derive(Debug, Default)]
+pub(super) struct Journaling {
+    /// No transaction takes locks.
+    pub(super) is_holding: bool,
+    refuses: bool,
+    layout: JournalLayout,
+    /// When the next mark is due.
+    mark_at: Instant,
+    /// Since the last hand-over: whether that has changed, whether a transaction has logged anything, and
+    /// [`JournalTurn::opened`].
+    has_new_layout: bool,
+    has_transacted: bool,
+    opened: i32,
+}
+
+impl Engine {
+    /// Takes the databases as a replay has left them.
+    pub fn take_replayed_layout(&mut self, replay: &JournalReplay) {
+        let mut databases = DatabaseMap::default();
+        for (stored, shown) in Database::all().zip(replay.layout.shown) {
+            databases.swap([shown, databases.shown(stored)]);
+        }
+        self.transactions.databases = databases;
+        self.note_adjustments();
+        self.transactions.noted_flushes.clear();
+        for (database, due) in Database::all().zip(replay.layout.flush_due) {
+            if self.config.core == 0 && !due.is_never() {
+                let at = Instant::from_millis(due.as_millis());
+                self.transactions.noted_flushes.insert(database, at);
+            }
+        }
+    }
+
+    /// Records all changes from now on: see [`Shard::begin_journal`](ringlane_shard::Shard::begin_journal). The
+    /// first is a flush of the databases that `are_due`, the same on all cores. Its first turn is to be handed over
+    /// before it serves.
+    pub fn begin_journal(&mut self, records_misses: bool, are_due: Databases) {
+        self.shard.begin_journal(records_misses);
+        if are_due != Databases::NONE {
+            self.flush_now(are_due);
+        }
+        let (layout, has_new_layout) = (self.layout(), true);
+        let journaling = Journaling { layout, has_new_layout, ..Journaling::default() };
+        self.transactions.journaling = Some(Box::new(journaling));
+    }
+
+    /// Says whether writes are refused, and whether transactions wait before they take locks.
+    pub fn heed_journal(&mut self, refuses: bool, is_holding: bool) {
+        if let Some(journaling) = &mut self.transactions.journaling {
+            (journaling.refuses, journaling.is_holding) = (refuses, is_holding);
+            self.shard.refuse_writes(refuses);
+        }
+    }
+
+    /// Hands over what has changed since the last call, if anything has. Due before anything leaves the core.
+    pub fn end_journal_turn(&mut self, now: Instant, hand_over: impl FnOnce(&JournalTurn<'_>)) {
+        if self.cluster_part.is_some() {
+            self.mark_provenance(now);
+        }
+        let Some(journaling) = &mut self.transactions.journaling else { return };
+        let core = self.config.core as u16;
+        self.shard.take_journal_records(|records, next_version| {
+            let Journaling { has_new_layout, has_transacted, opened, .. } = **journaling;
+            if !records.is_empty() || has_new_layout || has_transacted {
+                let layout = has_new_layout.then_some(&journaling.layout);
+                let is_promised = !journaling.refuses || has_transacted;
+                hand_over(&JournalTurn {
+                    core,
+                    next_version,
+                    records,
+                    layout,
+                    opened,
+                    is_promised,
+                });
+            }
+        });
+        (journaling.has_new_layout, journaling.has_transacted, journaling.opened) =
+            (false, false, 0);
+    }
+
+    /// [`Engine::advance`], with the journal if there is one.
+    pub(super) fn advance_in_journal(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<u32, Pause> {
+        let Some(refuses) = self.transactions.journaling.as_ref().map(|it| it.refuses) else {
+            return self.advance(transaction, now, budget);
+        };
+        let is_arriving = transaction.phase == Phase::Locking && transaction.position == 0;
+        if refuses && is_arriving && transaction.writes_here() {
+            (transaction.verdict, transaction.failure) =
+                (Verdict::Failed, encoded(&Response::Unlogged));
+        }
+        let before = self.shard.journal_records().len();
+        self.shard.refuse_writes(false);
+        let outcome = self.advance(transaction, now, budget);
+        self.shard.refuse_writes(refuses);
+        let mut has_logged = self.shard.journal_records().len() > before;
+        let is_on_all_keys = transaction.has_all_keys() || transaction.is_exclusive();
+        let is_descending = !matches!(transaction.phase, Phase::Locking | Phase::Reading);
+        let layout = (is_on_all_keys && is_descending).then(|| self.layout());
+        let journaling = self.transactions.journaling.as_mut().expect("it was there before");
+        if let Some(layout) = layout.filter(|layout| *layout != journaling.layout) {
+            (journaling.layout, journaling.has_new_layout, has_logged) = (layout, true, true);
+        }
+        let was_open = transaction.is_open;
+        transaction.is_open = (was_open || has_logged) && !transaction.is_done();
+        journaling.opened += i32::from(transaction.is_open) - i32::from(was_open);
+        journaling.has_transacted |= has_logged || was_open != transaction.is_open;
+        outcome
+    }
+
+    /// Logs where the data of a cluster's node comes from, as soon as that is known and then once a second.
+    fn mark_provenance(&mut self, now: Instant) {
+        let Some(journaling) = &self.transactions.journaling else { return };
+        if now < journaling.mark_at && self.shard.is_journal_marked() {
+            return;
+        }
+        let provenance = self.provenance();
+        if let Some(journaling) =
+            self.transactions.journaling.as_mut().filter(|_| !provenance.is_empty())
+        {
+            journaling.mark_at = now.after(MARK_EVERY);
+            self.shard.mark_journal(&provenance);
+        }
+    }
+
+    fn layout(&self) -> JournalLayout {
+        let mut layout = JournalLayout::default();
+        layout.shown = layout.shown.map(|stored| self.databases().shown(stored));
+        for (database, at) in &self.transactions.noted_flushes {
+            layout.flush_due[database.index()] = Deadline::at(*at);
+        }
+        layout
+    }
+}
+
+impl Transaction {
+    /// Whether it has failed as a whole.
+    pub fn has_failed(&self) -> bool {
+        self.verdict == Verdict::Failed
+    }
+
+    /// Whether a client has asked for changes by the part that is due.
+    fn writes_here(&self) -> bool {
+        let mut requests = self.parts[self.due].requests.iter();
+        self.has_all_keys() && !self.is_unasked()
+            || self.script.is_some()
+            || self.transfer.as_ref().is_some_and(|transfer| !transfer.is_comparison())
+            || requests.any(|it| decoded(it, &DatabaseMap::default()).operation.may_change())
+    }
+}

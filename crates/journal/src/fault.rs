@@ -1,0 +1,44 @@
+//! What can be wrong with the segments that a start finds.
+
+use std::fmt;
+
+use crate::FORMAT_VERSION;
+
+/// Why changes are missing. It reads as the rest of a sentence that begins with the journal's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JournalFault {
+    /// A segment has lost bytes that were synced.
+    Damaged {
+        /// Its number.
+        segment: u64,
+        /// It is sound before this byte.
+        at: u64,
+    },
+    /// A segment is of another format.
+    OtherFormat {
+        /// Its number.
+        segment: u64,
+        /// The version of that.
+        format: u32,
+    },
+    /// The segment of this number is missing.
+    Missing(u64),
+    /// The snapshot is older than the journal, or that of another node.
+    Gap,
+}
+
+impl fmt::Display for JournalFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Damaged { segment, at } => {
+                write!(f, "is damaged at byte {at} of segment {segment}")
+            }
+            Self::OtherFormat { segment, format } => write!(
+                f,
+                "has format {format} in segment {segment}, and this release reads format {FORMAT_VERSION}"
+            ),
+            Self::Missing(segment) => write!(f, "lacks segment {segment}"),
+            Self::Gap => write!(f, "does not reach back to the snapshot"),
+        }
+    }
+}

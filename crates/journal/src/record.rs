@@ -1,0 +1,289 @@
+//! Records: what has become of a key, a flush, and what a core says about its turn. Numbers are little-endian.
+//!
+//! ```text
+//! turn       core u16 | next version u64                                 the records up to the next one are its
+//! layout     shown [u8; 16] | flush due [u64; 16]
+//! mark       length u32 | bytes
+//! flush      databases u16 | version u64, or 0
+//! gone       KEY | version of a tombstone u64, or 0                      KEY: database u8 | length u16 | bytes
+//! item       KEY | type u8 | marks u8 | version u64 | [flags u32] [deadline u64] [token u64] | length u32 | content
+//! amendment  KEY | [before u64] | after u64 | deadline u64 | marks u8 | function u16, or 0 | length u32 | arguments
+//! ```
+//!
+//! Each begins with a byte for its kind, whose upper bits announce the optional fields. The content of
+//! an item is as in a snapshot.
+
+use ringlane_types::ValueType;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::time::Deadline;
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+const TURN: u8 = 1;
+const LAYOUT: u8 = 2;
+const MARK: u8 = 3;
+const FLUSH: u8 = 4;
+const GONE: u8 = 5;
+const AMENDMENT: u8 = 6;
+const LATER_AMENDMENT: u8 = AMENDMENT | IS_LATER_PART;
+const ITEM: u8 = 7;
+const KIND: u8 = 0x0f;
+const IS_LATER_PART: u8 = 0x10;
+const HAS_FLAGS: u8 = 0x20;
+const HAS_DEADLINE: u8 = 0x40;
+const HAS_TOKEN: u8 = 0x80;
+
+/// One record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JournalRecord<'b> {
+    /// The following records are those of one turn.
+    Turn {
+        /// The core.
+        core: u16,
+        /// The CAS token that the core would give next.
+        next_version: u64,
+    },
+    /// How the core sees the databases.
+    Layout(JournalLayout),
+    /// What the core says of all its records so far. The journal only keeps it.
+    Mark(&'b [u8]),
+    /// The core has flushed its part of these databases; in a cluster, up to a version.
+    Flush(Databases, Option<u64>),
+    /// A key has changed.
+    Key(Key<'b>, KeyState<'b>),
+}
+
+/// What has become of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyState<'b> {
+    /// It has no item. In a cluster a tombstone of this version may remain.
+    Gone(Option<u64>),
+    /// It has this item, with this content or part of it.
+    Item(JournalItem, &'b [u8]),
+    /// Its collection has changed.
+    Amended(Amendment<'b>),
+}
+
+/// An item without key and value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JournalItem {
+    /// The value begins with this record. Only collections have further parts.
+    pub is_first: bool,
+    /// The kind of the value.
+    pub value_type: ValueType,
+    /// Its marks, as the shard has them.
+    pub marks: u8,
+    /// Client flags.
+    pub flags: u32,
+    /// Its version.
+    pub version: u64,
+    /// When it expires, by the wall clock.
+    pub deadline: Deadline,
+    /// In a cluster: the CAS token that a client has chosen.
+    pub token: Option<u64>,
+}
+
+/// A change of a collection, which is valid for one version of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Amendment<'b> {
+    /// The version that it applies to; `None` if it creates the collection.
+    pub before: Option<u64>,
+    /// The version that results.
+    pub after: u64,
+    /// The deadline that results.
+    pub deadline: Deadline,
+    /// The marks that result.
+    pub marks: u8,
+    /// What changes the elements, if anything does. Its effect depends on nothing but them.
+    pub call: Option<Call<'b>>,
+}
+
+/// What SWAPDB and delayed flushes have left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JournalLayout {
+    /// By the database of records: the one under which clients know it.
+    pub shown: [Database; Database::COUNT_MAX],
+    /// By the database of clients: when a flush is due. Only the first core has any.
+    pub flush_due: [Deadline; Database::COUNT_MAX],
+}
+
+impl Default for JournalLayout {
+    /// That of a new node.
+    fn default() -> Self {
+        Self {
+            shown: std::array::from_fn(|number| Database::from_bits(number as u8)),
+            flush_due: [Deadline::NEVER; Database::COUNT_MAX],
+        }
+    }
+}
+
+impl JournalItem {
+    /// Appends its record, with the content that `write` appends.
+    #[inline]
+    pub fn put(&self, key: Key<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+        let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let kind = ITEM
+            | bit(!self.is_first, IS_LATER_PART)
+            | bit(self.flags != 0, HAS_FLAGS)
+            | bit(!self.deadline.is_never(), HAS_DEADLINE)
+            | bit(self.token.is_some(), HAS_TOKEN);
+        put_key(kind, key, out);
+        out.put(&[self.value_type as u8, self.marks]);
+        out.put_u64(self.version);
+        if self.flags != 0 {
+            out.put_u32(self.flags);
+        }
+        if !self.deadline.is_never() {
+            out.put_u64(self.deadline.as_millis());
+        }
+        if let Some(token) = self.token {
+            out.put_u64(token);
+        }
+        out.put_u32(0);
+        let start = out.len();
+        write(out);
+        let length = u32::try_from(out.len() - start).expect("a part has less than 4 GiB");
+        out[start - 4..start].copy_from_slice(&length.to_le_bytes());
+    }
+
+    fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let value_type = ValueType::ALL.get(usize::from(reader.u8()?));
+        Ok(Self {
+            is_first: kind & IS_LATER_PART == 0,
+            value_type: *value_type.ok_or(CodecError::Unknown)?,
+            marks: reader.u8()?,
+            version: reader.u64()?,
+            flags: if kind & HAS_FLAGS != 0 { reader.u32()? } else { 0 },
+            deadline: if kind & HAS_DEADLINE != 0 { deadline(reader)? } else { Deadline::NEVER },
+            token: (kind & HAS_TOKEN != 0).then(|| reader.u64()).transpose()?,
+        })
+    }
+}
+
+impl<'b> JournalRecord<'b> {
+    /// Appends it.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        match *self {
+            Self::Turn { core, next_version } => {
+                out.put_u8(TURN);
+                out.put_u16(core);
+                out.put_u64(next_version);
+            }
+            Self::Layout(JournalLayout { shown, flush_due }) => {
+                out.put_u8(LAYOUT);
+                out.put(&shown.map(Database::number));
+                flush_due.iter().for_each(|due| out.put_u64(due.as_millis()));
+            }
+            Self::Mark(bytes) => {
+                out.put_u8(MARK);
+                out.put_long(bytes);
+            }
+            Self::Flush(databases, version) => {
+                out.put_u8(FLUSH);
+                out.put_u16(databases.to_bits());
+                out.put_u64(version.unwrap_or(0));
+            }
+            Self::Key(key, KeyState::Gone(version)) => {
+                put_key(GONE, key, out);
+                out.put_u64(version.unwrap_or(0));
+            }
+            Self::Key(key, KeyState::Item(item, content)) => {
+                item.put(key, out, |out| out.put(content));
+            }
+            Self::Key(
+                key,
+                KeyState::Amended(Amendment { before, after, deadline, marks, call }),
+            ) => {
+                put_key(before.map_or(AMENDMENT, |_| LATER_AMENDMENT), key, out);
+                before.into_iter().for_each(|before| out.put_u64(before));
+                out.put_u64(after);
+                out.put_u64(deadline.as_millis());
+                out.put_u8(marks);
+                out.put_u16(call.map_or(0, |call| call.function as u16));
+                out.put_long(call.map_or(&[], |call| call.arguments.0));
+            }
+        }
+    }
+
+    fn read(reader: &mut Reader<'b>) -> Result<Self, CodecError> {
+        let version = |reader: &mut Reader<'_>| reader.u64().map(|it| (it != 0).then_some(it));
+        Ok(match reader.u8()? {
+            TURN => Self::Turn { core: reader.u16()?, next_version: reader.u64()? },
+            LAYOUT => Self::Layout(layout(reader)?),
+            MARK => Self::Mark(reader.long()?),
+            FLUSH => Self::Flush(Databases::from_bits(reader.u16()?), version(reader)?),
+            GONE => Self::Key(key(reader)?, KeyState::Gone(version(reader)?)),
+            kind @ (AMENDMENT | LATER_AMENDMENT) => {
+                Self::Key(key(reader)?, KeyState::Amended(amendment(kind, reader)?))
+            }
+            kind if kind & KIND == ITEM => Self::Key(
+                key(reader)?,
+                KeyState::Item(JournalItem::read(kind, reader)?, reader.long()?),
+            ),
+            _ => return Err(CodecError::Unknown),
+        })
+    }
+}
+
+#[inline]
+fn put_key(kind: u8, key: Key<'_>, out: &mut Vec<u8>) {
+    let [low, high] = u16::try_from(key.len()).expect("no key is longer").to_le_bytes();
+    out.put(&[kind, key.database.number(), low, high]);
+    out.put(key.bytes);
+}
+
+fn key<'b>(reader: &mut Reader<'b>) -> Result<Key<'b>, CodecError> {
+    let (database, length) = (Database::new(reader.u8()?), reader.u16()?);
+    let database = database.filter(|_| length > 0).ok_or(CodecError::Unknown)?;
+    Ok(Key { database, bytes: reader.take(length.into())? })
+}
+
+fn deadline(reader: &mut Reader<'_>) -> Result<Deadline, CodecError> {
+    reader.u64().map(Deadline::from_millis)
+}
+
+fn layout(reader: &mut Reader<'_>) -> Result<JournalLayout, CodecError> {
+    let shown: [u8; Database::COUNT_MAX] = reader.array()?;
+    if !Database::all().all(|database| shown.contains(&database.number())) {
+        return Err(CodecError::Unknown);
+    }
+    let mut layout = JournalLayout { shown: shown.map(Database::from_bits), ..Default::default() };
+    for due in &mut layout.flush_due {
+        *due = deadline(reader)?;
+    }
+    Ok(layout)
+}
+
+fn amendment<'b>(kind: u8, reader: &mut Reader<'b>) -> Result<Amendment<'b>, CodecError> {
+    let before = (kind == LATER_AMENDMENT).then(|| reader.u64()).transpose()?;
+    let (after, deadline, marks) = (reader.u64()?, deadline(reader)?, reader.u8()?);
+    let call = match (reader.u16()?, reader.long()?) {
+        (0, _) => None,
+        (code, arguments) => {
+            let function = Function::from_code(code);
+            let function = function.filter(|it| it.value_type() != ValueType::String);
+            Some(Call::new(function.ok_or(CodecError::Unknown)?, Arguments(arguments)))
+        }
+    };
+    Ok(Amendment { before, after, deadline, marks, call })
+}
+
+/// The records in some bytes. Nothing follows an error.
+#[derive(Clone, Copy, Debug)]
+pub struct JournalRecords<'b>(Reader<'b>);
+
+impl<'b> JournalRecords<'b> {
+    /// Those in these bytes.
+    pub fn new(bytes: &'b [u8]) -> Self {
+        Self(Reader::new(bytes))
+    }
+}
+
+impl<'b> Iterator for JournalRecords<'b> {
+    type Item = Result<JournalRecord<'b>, CodecError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let reader = &mut self.0;
+        (reader.left() > 0).then(|| JournalRecord::read(reader).inspect_err(|_| _ = reader.rest()))
+    }
+}

@@ -1,0 +1,142 @@
+//! What a start finds in the segments, before it replays any: where to begin, and how far each is whole.
+//!
+//! A tail that was never synced may be torn, and ends the segment. Any other hole has lost changes, so that older
+//! items might be outdated: all that precedes it is dropped, the snapshot too. What follows it is still true, for a
+//! record that needs an earlier one names the version that it needs.
+
+use std::io;
+
+use ringlane_types::time::Instant;
+
+use crate::segment::{Batches, OPENING_BYTES, Opening};
+use crate::{JournalDisk, JournalFault, JournalRecords};
+
+/// The snapshot that was loaded.
+#[derive(Clone, Copy, Debug)]
+pub struct JournalBase {
+    /// Its id.
+    pub id: u64,
+    /// When it was begun.
+    pub begun: Instant,
+}
+
+/// The plan of a start.
+#[derive(Debug, Default)]
+pub struct JournalRecovery {
+    /// If there is one, the snapshot must be dropped, and only what follows the fault is replayed.
+    pub fault: Option<JournalFault>,
+    /// The segments to replay, each with the length up to which it is whole.
+    pub(crate) segments: Vec<(Opening, u64)>,
+    /// The number of the newest segment, and what the next one is to say of its length.
+    pub(crate) last: Option<u64>,
+    pub(crate) last_bytes: u64,
+    /// The id of a snapshot that is newer than all segments; else 0.
+    pub(crate) unmarked_snapshot: u64,
+}
+
+type Openings = Vec<(u64, Result<Opening, JournalFault>)>;
+
+impl JournalRecovery {
+    /// Checks every byte that follows the snapshot, or all if there is none.
+    pub fn plan(disk: &impl JournalDisk, base: Option<JournalBase>) -> io::Result<Self> {
+        let openings = openings(disk)?;
+        let mut plan = Self { last: openings.last().map(|(number, _)| *number), ..Self::default() };
+        let mut from = 0;
+        if let Some(JournalBase { id, begun }) = base {
+            let sound = || openings.iter().map(|(_, opening)| opening.ok());
+            if let Some(at) = sound().position(|it| it.is_some_and(|it| it.snapshot == id)) {
+                from = at;
+            } else if sound().all(|it| it.is_some_and(|it| it.created < begun)) {
+                // A node without a journal has taken it since.
+                return Ok(Self { unmarked_snapshot: id, ..plan });
+            } else {
+                plan.fault = Some(JournalFault::Gap);
+            }
+        }
+        for (at, &(number, opening)) in openings.iter().enumerate().skip(from) {
+            if at > from && openings[at - 1].0 + 1 != number {
+                plan.restart(JournalFault::Missing(number - 1));
+            }
+            // A node without a journal has run before it.
+            if at > from && opening.is_ok_and(|it| it.is_start && it.snapshot != 0) {
+                plan.restart(JournalFault::Gap);
+            }
+            let next = openings.get(at + 1).and_then(|(_, opening)| opening.ok());
+            let next = next.filter(|next| next.number - 1 == number);
+            let least = next.map_or(0, |next| next.previous_bytes);
+            match opening.map(|opening| check(disk, opening, least)) {
+                Ok(checked) => match checked? {
+                    Ok(segment) => {
+                        plan.last_bytes = segment.1;
+                        plan.segments.push(segment);
+                    }
+                    Err(fault) => plan.restart(fault),
+                },
+                Err(fault) => plan.restart(fault),
+            }
+        }
+        Ok(plan)
+    }
+
+    /// The plan of a node that has all its items already, from a process that has synced its journal to the end.
+    pub fn without_replay(disk: &impl JournalDisk) -> io::Result<Self> {
+        Ok(Self { last: openings(disk)?.last().map(|(number, _)| *number), ..Self::default() })
+    }
+
+    /// Bytes that are to be replayed.
+    pub fn bytes(&self) -> u64 {
+        self.segments.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Whether the segments to replay begin with the first that was ever written.
+    pub fn is_from_origin(&self) -> bool {
+        let first = self.segments.first().map(|(opening, _)| opening);
+        first.map_or(self.last.is_none(), |first| first.number == 1 && first.snapshot == 0)
+    }
+
+    /// When the first segment to replay was begun.
+    pub fn since(&self) -> Option<Instant> {
+        self.segments.first().map(|(opening, _)| opening.created)
+    }
+
+    fn restart(&mut self, fault: JournalFault) {
+        self.segments.clear();
+        // The next start is to find the same fault, even if that is at the very end.
+        (self.fault, self.last_bytes) = (Some(fault), u64::MAX);
+    }
+}
+
+/// The openings of all segments, but for a last one that a crash has left without its own.
+fn openings(disk: &impl JournalDisk) -> io::Result<Openings> {
+    let mut openings = Vec::new();
+    for number in disk.segments()? {
+        openings.push((number, Opening::read(&mut disk.open(number)?, number)?));
+    }
+    if let Some(&(number, Err(JournalFault::Damaged { .. }))) = openings.last()
+        && io::Seek::seek(&mut disk.open(number)?, io::SeekFrom::End(0))? <= OPENING_BYTES
+    {
+        openings.pop();
+    }
+    Ok(openings)
+}
+
+/// Finds up to which length a segment is whole. That must be `least` or more.
+fn check(
+    disk: &impl JournalDisk,
+    opening: Opening,
+    least: u64,
+) -> io::Result<Result<(Opening, u64), JournalFault>> {
+    let mut batches = Batches::new(disk.open(opening.number)?, opening)?;
+    let damaged = |at| Ok(Err(JournalFault::Damaged { segment: opening.number, at }));
+    let mut whole = OPENING_BYTES;
+    while let Some((records, is_whole)) = batches.next_batch()? {
+        if JournalRecords::new(records).any(|record| record.is_err()) {
+            return damaged(whole);
+        }
+        whole = if is_whole { batches.offset } else { whole };
+    }
+    if whole < least || batches.was_more_synced()? {
+        return damaged(batches.offset);
+    }
+    Ok(Ok((opening, whole)))
+}

@@ -1,0 +1,183 @@
+//! Replay: turns the records of former cores into changes that any number of cores can make.
+//!
+//! Two things belong to the process that wrote them. Its cores flushed one after the other, each its own keys, and
+//! which those were is not known any more. So the first flush stands for all, and what a core has logged before its
+//! own is left out. And its records have the numbers that databases had there, before any SWAPDB: they are
+//! translated into those under which the snapshot was loaded.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::time::{Deadline, Instant};
+
+use crate::segment::Batches;
+use crate::{JournalDisk, JournalLayout, JournalRecord, JournalRecords, JournalRecovery};
+
+const DATABASES: usize = Database::COUNT_MAX;
+/// No core gives so many; it leaves room for those to come.
+const VERSION_MAX: u64 = u64::MAX / 2;
+
+/// What is known after a replay, besides the items.
+#[derive(Clone, Debug, Default)]
+pub struct JournalReplay {
+    /// How the cores are to see the databases of the changes that they were shown.
+    pub layout: JournalLayout,
+    /// The last mark of each former core.
+    pub marks: BTreeMap<u16, Vec<u8>>,
+    /// Above the versions that cores have given.
+    pub next_version: u64,
+    /// Changes that were shown.
+    pub changes: u64,
+}
+
+/// A replay under way.
+struct Replaying {
+    outcome: JournalReplay,
+    /// By the database of records: that of the changes.
+    translation: [Database; DATABASES],
+    /// A process has begun, and has yet to tell its layout.
+    awaits_layout: bool,
+    /// Of one whose beginning was replayed: whether each core has left a mark.
+    marked: Option<Vec<bool>>,
+    /// Whose records these are.
+    core: usize,
+    /// By database: the flushes of each core in this segment, and the most of any.
+    flushes: Vec<[u64; DATABASES]>,
+    flushes_most: [u64; DATABASES],
+}
+
+impl JournalRecovery {
+    /// Shows each change of a key, for the core that has it now, and each flush, for all cores, in order. `base`
+    /// has layout and marks at the end of the snapshot, whose items were loaded into the databases that clients know.
+    /// `goes_on` is told the bytes of each batch; an interruption is an error.
+    pub fn replay(
+        &self,
+        disk: &impl JournalDisk,
+        (base, marks): (JournalLayout, BTreeMap<u16, Vec<u8>>),
+        mut goes_on: impl FnMut(u64) -> bool,
+        mut show: impl FnMut(&JournalRecord<'_>),
+    ) -> io::Result<JournalReplay> {
+        let layout = JournalLayout { flush_due: base.flush_due, ..JournalLayout::default() };
+        let mut replaying = Replaying {
+            outcome: JournalReplay { layout, marks, ..JournalReplay::default() },
+            translation: base.shown,
+            awaits_layout: false,
+            marked: None,
+            core: 0,
+            flushes: Vec::new(),
+            flushes_most: [0; DATABASES],
+        };
+        for &(opening, bytes) in &self.segments {
+            if opening.is_start {
+                (replaying.awaits_layout, replaying.marked) = (true, Some(Vec::new()));
+            }
+            (replaying.flushes, replaying.flushes_most) = (vec![[0; DATABASES]], [0; DATABASES]);
+            replaying.core = 0;
+            let mut batches = Batches::new(disk.open(opening.number)?, opening)?;
+            while batches.offset < bytes {
+                let changed = || io::Error::other("it has changed while it was read");
+                let before = batches.offset;
+                let (records, _) = batches.next_batch()?.ok_or_else(changed)?;
+                for record in JournalRecords::new(records) {
+                    if let Some(change) = replaying.take(record.map_err(|_| changed())?) {
+                        replaying.outcome.changes += 1;
+                        show(&change);
+                    }
+                }
+                if !goes_on(batches.offset - before) {
+                    return Err(io::ErrorKind::Interrupted.into());
+                }
+            }
+        }
+        Ok(replaying.outcome)
+    }
+}
+
+impl Replaying {
+    /// The change that a record calls for.
+    #[inline]
+    fn take<'b>(&mut self, record: JournalRecord<'b>) -> Option<JournalRecord<'b>> {
+        match record {
+            JournalRecord::Key(key, state) => {
+                let at = key.database.index();
+                let key = Key { database: self.translation[at], ..key };
+                let is_flushed = self.flushes[self.core][at] < self.flushes_most[at];
+                return (!is_flushed).then_some(JournalRecord::Key(key, state));
+            }
+            JournalRecord::Flush(databases, version) => {
+                // One up to a version does no harm when it comes again.
+                let first =
+                    databases.iter().filter(|it| version.is_some() || self.count_flush(*it));
+                let first = first.fold(Databases::NONE, Databases::with);
+                if version.is_none() && first == Databases::ALL {
+                    self.outcome.marks.clear();
+                }
+                let databases = first.iter().map(|it| self.translation[it.index()]);
+                let databases = databases.fold(Databases::NONE, Databases::with);
+                return (first != Databases::NONE)
+                    .then_some(JournalRecord::Flush(databases, version));
+            }
+            JournalRecord::Turn { core, next_version } => {
+                self.core = core.into();
+                self.flushes.resize(self.flushes.len().max(self.core + 1), [0; DATABASES]);
+                self.outcome.next_version =
+                    self.outcome.next_version.max(next_version.min(VERSION_MAX));
+                self.marked.iter_mut().for_each(|it| it.resize(it.len().max(self.core + 1), false));
+            }
+            JournalRecord::Layout(layout) => self.take_layout(&layout),
+            JournalRecord::Mark(bytes) => self.take_mark(bytes),
+        }
+        None
+    }
+
+    fn take_mark(&mut self, bytes: &[u8]) {
+        // It is about what has been flushed.
+        if self.flushes[self.core] != self.flushes_most {
+            return;
+        }
+        self.outcome.marks.insert(self.core as u16, bytes.to_vec());
+        let Some(marked) = self.marked.as_mut().filter(|it| self.core < it.len()) else { return };
+        marked[self.core] = true;
+        if !marked.contains(&false) {
+            // An earlier process may have had more cores.
+            self.outcome.marks.retain(|core, _| usize::from(*core) < marked.len());
+        }
+    }
+
+    /// Counts a flush of the present core. True if no other core has come before it.
+    fn count_flush(&mut self, database: Database) -> bool {
+        let (own, most) = (
+            &mut self.flushes[self.core][database.index()],
+            &mut self.flushes_most[database.index()],
+        );
+        *own += 1;
+        let is_first = *own > *most;
+        *most = (*most).max(*own);
+        is_first
+    }
+
+    fn take_layout(&mut self, layout: &JournalLayout) {
+        let present = &mut self.outcome.layout;
+        if std::mem::take(&mut self.awaits_layout) {
+            // Clients of the new process found each database as the last one had left it.
+            let holder = |shown| Database::all().find(|it| present.shown[it.index()] == shown);
+            self.translation = layout.shown.map(|shown| holder(shown).expect("all are in use"));
+        }
+        // The first core is the last to exchange databases.
+        if self.core == 0 {
+            for (stored, shown) in self.translation.into_iter().zip(layout.shown) {
+                present.shown[stored.index()] = shown;
+            }
+            present.flush_due = layout.flush_due;
+        }
+    }
+}
+
+impl JournalLayout {
+    /// The databases, as clients know them, whose flush is due at `now`.
+    pub fn due_flushes(&self, now: Instant) -> Databases {
+        let due = Database::all().filter(|it| Deadline::is_past(self.flush_due[it.index()], now));
+        due.fold(Databases::NONE, Databases::with)
+    }
+}

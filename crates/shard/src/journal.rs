@@ -1,0 +1,316 @@
+//! A shard's changes as the records of the journal.
+//!
+//! It is fed where the change feed is: a request that may change its key is noted before it runs, and so costs
+//! nothing while there is no journal. What it has made of the key is recorded when the next request comes, or the
+//! turn ends, while the item is still in the cache of the CPU. A string is recorded whole. Of a collection only the
+//! command is, with the versions before and after it.
+//!
+//! Evictions are recorded too: to delete an evicted key changes nothing, and it must not come back for that.
+//!
+//! Refused: reading the change feed itself, which shows a key as it is at the end of the turn, and so cannot tell
+//! what a command has done to a collection.
+
+use super::item::{self, Head};
+use super::removal::RemovalReason;
+use super::{PIECE_HEADER_BYTES, Shard, StoredRecord};
+use ringlane_collections::Collection;
+use ringlane_journal::{Amendment, JournalItem, JournalRecord, KeyState};
+use ringlane_snapshot::put_element;
+use ringlane_types::ValueType;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Databases, Key};
+use ringlane_types::request::{Body, ItemRef, Operation, Request, Response, StoreMode};
+use ringlane_types::time::{Deadline, Instant};
+
+/// Bytes of records that count like an item that is moved, so that a turn ends before it has written too many.
+const BYTES_PER_WORK: usize = 512;
+/// Capacity that stays after a turn.
+const KEPT_BYTES: usize = 1 << 20;
+
+/// The records of the present turn.
+#[derive(Default)]
+pub(super) struct Journal {
+    records: Vec<u8>,
+    /// The last request, if its outcome is still to be recorded, and its key.
+    pending: Option<Pending>,
+    key: Vec<u8>,
+    /// Writes are refused.
+    refuses: bool,
+    /// A write that leaves no item is recorded even if it has found none.
+    records_misses: bool,
+    /// A mark has followed the last flush.
+    is_marked: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Pending {
+    hash: KeyHash,
+    now: Instant,
+    /// What the key had; `None` if it is recorded in any case.
+    before: Option<Facts>,
+    /// It changes no elements.
+    keeps_elements: bool,
+    is_write: bool,
+}
+
+/// What differs between two records of a key: version, deadline and marks.
+type Facts = Option<(u64, Option<(Deadline, u8)>)>;
+
+fn facts(record: Option<&StoredRecord<'_>>) -> Facts {
+    record.map(|record| (record.version, record.item.map(|item| (item.deadline, item.marks))))
+}
+
+/// Whether an operation is meant to change something. A meta get is not, though it may take a lease.
+fn is_write(operation: &Operation<'_>) -> bool {
+    match operation {
+        Operation::Get(get) => get.touch.is_some() || get.vivify.is_some(),
+        other => other.may_change(),
+    }
+}
+
+impl Shard {
+    /// Records all changes from now on. If the journal may hold items that the shard has not got, it has to
+    /// `record_misses`: else deleting such a key would leave no trace, and it could come back.
+    pub fn begin_journal(&mut self, records_misses: bool) {
+        self.journal = Some(Box::new(Journal { records_misses, ..Journal::default() }));
+        (self.has_work, self.is_watched) = (true, true);
+    }
+
+    /// Has writes be answered with [`Response::Unlogged`], or performed again.
+    pub fn refuse_writes(&mut self, refuses: bool) {
+        self.journal.iter_mut().for_each(|journal| journal.refuses = refuses);
+    }
+
+    /// The records since they were last cleared.
+    pub fn journal_records(&mut self) -> &[u8] {
+        self.settle_journal();
+        self.journal.as_ref().map_or(&[], |journal| &journal.records)
+    }
+
+    /// Shows the records, and the CAS token that would be given next, and clears them.
+    pub fn take_journal_records(&mut self, take: impl FnOnce(&[u8], u64)) {
+        self.settle_journal();
+        let Some(journal) = &mut self.journal else { return };
+        take(&journal.records, self.next_cas);
+        journal.records.clear();
+        journal.records.shrink_to(KEPT_BYTES);
+    }
+
+    /// Adds a [mark](JournalRecord::Mark) behind the records.
+    pub fn mark_journal(&mut self, mark: &[u8]) {
+        self.settle_journal();
+        self.add_to_journal(&JournalRecord::Mark(mark));
+        self.journal.iter_mut().for_each(|journal| journal.is_marked = true);
+    }
+
+    /// Whether there has been a mark, and no flush since.
+    pub fn is_journal_marked(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_marked)
+    }
+
+    /// Whether changes are recorded.
+    pub fn has_journal(&self) -> bool {
+        self.journal.is_some()
+    }
+
+    /// Whether a request must not be performed, since it could not be recorded.
+    #[inline]
+    pub(super) fn is_unlogged(&self, request: &Request<'_>) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.refuses) && is_write(&request.operation)
+    }
+
+    /// The answer to a request that [`Shard::prepare`] has stopped.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn turn_away(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
+        if !self.is_unlogged(request) {
+            return self.miss_concealed(request, now);
+        }
+        if let Operation::Store(store) = request.operation
+            && let Body::Staged(staged) = store.value
+        {
+            self.discard(staged);
+        }
+        Response::Unlogged
+    }
+
+    /// Notes a request that is about to be performed.
+    #[inline]
+    pub(super) fn journal_request(&mut self, request: &Request<'_>, now: Instant) {
+        if self.journal.is_none() || !request.operation.may_change() {
+            return;
+        }
+        self.settle_journal();
+        // A client that chooses the version may choose the one that the item has.
+        let (is_certain, keeps_elements) = match &request.operation {
+            Operation::Store(store) => {
+                let is_plain = store.mode == StoreMode::Set && store.compare.is_none();
+                (is_plain || store.cas.is_some(), false)
+            }
+            Operation::Delete(delete) => (delete.cas.is_some() || delete.empty.is_some(), false),
+            Operation::Arithmetic(arithmetic) => (arithmetic.cas.is_some(), false),
+            Operation::Get(_) => (false, true),
+            Operation::Call(call) => {
+                (false, matches!(call.function, Function::Expire | Function::Persist))
+            }
+        };
+        let (key, hash, is_write) = (request.key, request.hash, is_write(&request.operation));
+        let before = (!is_certain).then(|| facts(self.record(key, hash, now).as_ref()));
+        self.await_outcome(key, Pending { hash, now, before, keeps_elements, is_write });
+    }
+
+    /// Notes a key that is about to get the record of another replica.
+    pub(super) fn journal_replica(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
+        self.settle_journal();
+        let pending = Pending { hash, now, before: None, keeps_elements: false, is_write: true };
+        self.await_outcome(key, pending);
+    }
+
+    /// Records that a replica gives up a record.
+    pub(super) fn journal_drop(&mut self, bytes: &[u8], hash: KeyHash) {
+        self.settle_journal();
+        let key = Key { database: hash.database(), bytes };
+        self.add_to_journal(&JournalRecord::Key(key, KeyState::Gone(None)));
+    }
+
+    /// Records a flush that is about to be made.
+    pub(super) fn journal_flush(&mut self, databases: Databases, version: Option<u64>) {
+        self.settle_journal();
+        self.add_to_journal(&JournalRecord::Flush(databases, version));
+        self.journal.iter_mut().for_each(|journal| journal.is_marked = false);
+    }
+
+    /// Records an item that goes although no request has asked for it. A string needs no record to expire.
+    pub(super) fn journal_removal(&mut self, head: &Head, reason: RemovalReason) {
+        let is_recorded = reason == RemovalReason::Evicted
+            || reason == RemovalReason::Expired && self.type_of(head) != ValueType::String;
+        if let Some(journal) = self.journal.as_mut().filter(|_| is_recorded) {
+            let key = head.full_key(self.slab.memory());
+            JournalRecord::Key(key, KeyState::Gone(None)).put(&mut journal.records);
+        }
+    }
+
+    /// Has the key of the present request be recorded whole, unless [`Shard::journal_call`] follows: earlier slices
+    /// have changed its collection.
+    pub(super) fn journal_whole(&mut self) {
+        let pending = self.journal.iter_mut().flat_map(|journal| &mut journal.pending);
+        pending.for_each(|pending| pending.before = None);
+    }
+
+    /// Records a command that has changed the collection of version `before`, or created one, and left elements.
+    /// One that has failed on its way cannot be repeated: the collection is then recorded whole.
+    pub(super) fn journal_call(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        before: Option<u64>,
+    ) {
+        if self.scratch.answer.starts_with(b"-") {
+            return;
+        }
+        let Some((_, head)) = self.find_any(request.key, request.hash) else { return };
+        let call = match call.function {
+            // What it has drawn by chance is in its answer.
+            Function::SPop => Call::new(Function::SRem, strings_in(&self.scratch.answer)),
+            function => Call::new(function, call.arguments),
+        };
+        let (after, deadline, marks) = (head.version, self.deadline_of(&head), head.marks);
+        let state =
+            KeyState::Amended(Amendment { before, after, deadline, marks, call: Some(call) });
+        if let Some(journal) = &mut self.journal {
+            journal.pending = None;
+            JournalRecord::Key(request.full_key(), state).put(&mut journal.records);
+        }
+    }
+
+    /// Records nothing of the present request: a later slice of it will.
+    pub(super) fn journal_later(&mut self) {
+        self.journal.iter_mut().for_each(|journal| journal.pending = None);
+    }
+
+    #[inline]
+    fn await_outcome(&mut self, key: &[u8], pending: Pending) {
+        if let Some(journal) = &mut self.journal {
+            journal.key.clear();
+            journal.key.extend_from_slice(key);
+            journal.pending = Some(pending);
+        }
+    }
+
+    fn add_to_journal(&mut self, record: &JournalRecord<'_>) {
+        self.journal.iter_mut().for_each(|journal| record.put(&mut journal.records));
+    }
+
+    /// Records what the last request has made of its key.
+    fn settle_journal(&mut self) {
+        let Some(pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else { return };
+        let mut journal = self.journal.take().expect("it has a request");
+        let Journal { records, key, records_misses, .. } = &mut *journal;
+        let (start, record) = (records.len(), self.record(key, pending.hash, pending.now));
+        let is_miss = *records_misses && pending.is_write && record.is_none();
+        if is_miss || pending.before != Some(facts(record.as_ref())) {
+            let key = Key { database: pending.hash.database(), bytes: key };
+            self.put_outcome(key, record, &pending, records);
+        }
+        self.work = self.work.wrapping_add(((records.len() - start) / BYTES_PER_WORK) as u32);
+        self.journal = Some(journal);
+    }
+
+    #[inline]
+    fn put_outcome(
+        &self,
+        key: Key<'_>,
+        record: Option<StoredRecord<'_>>,
+        pending: &Pending,
+        out: &mut Vec<u8>,
+    ) {
+        let Some(StoredRecord { version, item: Some(live), value_type, .. }) = record else {
+            return JournalRecord::Key(key, KeyState::Gone(record.map(|it| it.version))).put(out);
+        };
+        let (marks, flags, deadline, token) = (live.marks, live.flags, live.deadline, live.token);
+        let item =
+            JournalItem { is_first: true, value_type, marks, flags, version, deadline, token };
+        if value_type == ValueType::String {
+            item.put(key, out, |out| live.value.parts().for_each(|it| out.extend_from_slice(it)));
+        } else if let Some(Some((before, _))) = pending.before.filter(|_| pending.keeps_elements) {
+            let amendment =
+                Amendment { before: Some(before), after: version, deadline, marks, call: None };
+            JournalRecord::Key(key, KeyState::Amended(amendment)).put(out);
+        } else {
+            let (_, head) = self.find_any(key.bytes, pending.hash).expect("it has a record");
+            self.put_collection(key, item, &head, out);
+        }
+    }
+
+    /// Appends a whole collection, a block in each part.
+    #[cold]
+    fn put_collection(&self, key: Key<'_>, item: JournalItem, head: &Head, out: &mut Vec<u8>) {
+        let (memory, value_type) = (self.slab.memory(), item.value_type);
+        let Some(chain) = head.chain(memory) else {
+            let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
+            return item.put(key, out, |out| {
+                Collection::show_packed(value_type, packed, |it| put_element(it, out));
+            });
+        };
+        let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
+        let blocks = collection.element_blocks().into_iter().filter(|(_, bytes)| *bytes > 0);
+        for (number, (block, bytes)) in blocks.enumerate() {
+            let elements = &memory[item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES..];
+            JournalItem { is_first: number == 0, ..item }.put(key, out, |out| {
+                Collection::show_block(value_type, &elements[..bytes as usize], |it| {
+                    put_element(it, out)
+                });
+            });
+        }
+    }
+}
+
+/// The strings of an answer that is one string, or a set of them.
+fn strings_in(answer: &[u8]) -> Arguments<'_> {
+    if answer.starts_with(b"$") {
+        return Arguments(answer);
+    }
+    let line = answer.iter().position(|byte| *byte == b'\n').expect("it tells their number");
+    Arguments(&answer[line + 1..])
+}

@@ -1,0 +1,207 @@
+//! The changes of the journal, made to the items of a snapshot before the shard serves anybody.
+//!
+//! The snapshot was taken while the first of them were made, so it may hold any of these already. An item or a
+//! deletion replaces whatever there is, and the last one stays. An amendment applies to one version of a collection;
+//! a newer one contains it.
+//!
+//! A collection whose deadline has passed by now may be given a later one by a record that is still to come. So it is
+//! kept without any until the end: it is *overdue*.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::item::{self, Head, STALE, WON};
+use super::{LiveRecord, LoadOutcome, Shard};
+use ringlane_journal::{Amendment, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_snapshot::{SavedItem, SavedRecord};
+use ringlane_types::ValueType;
+use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::request::{Get, Operation, Request, Response, Value};
+use ringlane_types::time::{Deadline, Instant};
+
+/// A deadline that is nearer might pass before the replay ends.
+const REPLAY_MAX: Duration = Duration::from_secs(3600);
+
+/// The version and deadline of each overdue collection.
+pub(super) type Overdue = HashMap<KeyBuf, (u64, Deadline)>;
+
+impl Shard {
+    /// Prepares for a snapshot that a journal follows.
+    pub fn expect_replay(&mut self) {
+        self.overdue = Some(Box::default());
+    }
+
+    /// Makes a batch of the changes that a replay has shown. Returns how many of them have found no room. Who follows
+    /// the shard's changes hears nothing of them.
+    pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
+        self.settle_changes();
+        let (feed, mut left_out) = (self.feed.take(), 0);
+        for change in JournalRecords::new(batch) {
+            self.run_deferred_free();
+            let outcome = self.replay(&change.expect("the replay has written it"), now);
+            left_out += u64::from(outcome == LoadOutcome::NoRoom);
+        }
+        self.maintain(now, 1024);
+        (self.feed, self.has_work) = (feed, true);
+        left_out
+    }
+
+    fn replay(&mut self, change: &JournalRecord<'_>, now: Instant) -> LoadOutcome {
+        match *change {
+            JournalRecord::Key(key, KeyState::Item(item, content)) => {
+                return self.replay_item(key, &item, content, now);
+            }
+            JournalRecord::Key(key, KeyState::Amended(amendment)) => {
+                return self.amend(key, &amendment, now);
+            }
+            JournalRecord::Key(key, KeyState::Gone(Some(version))) if self.has_tombstones() => {
+                self.put_tombstone(key.bytes, self.hash_key(key), version, now);
+            }
+            JournalRecord::Key(key, KeyState::Gone(_)) => {
+                self.overdue.iter_mut().for_each(|overdue| forget(overdue, key));
+                self.remove_record(key.bytes, self.hash_key(key));
+            }
+            JournalRecord::Flush(databases, version) => match (self.has_tombstones(), version) {
+                (true, Some(version)) => self.flush_records(databases, version),
+                (true, None) => self.clear_records(),
+                (false, _) => self.flush(databases),
+            },
+            JournalRecord::Turn { .. } | JournalRecord::Layout(_) | JournalRecord::Mark(_) => {}
+        }
+        LoadOutcome::Done
+    }
+
+    /// Gives overdue collections their deadlines, or removes them.
+    pub fn end_replay(&mut self, now: Instant) {
+        for (key, (version, deadline)) in *self.overdue.take().unwrap_or_default() {
+            let request = self.look_up(key.get());
+            if let Some(head) = self.collection_of(&request, now).filter(|it| it.version == version)
+                && (deadline.is_past(now) || !self.give_deadline(&request, &head, deadline, now))
+            {
+                self.remove_record(request.key, request.hash);
+            }
+        }
+    }
+
+    /// The deadline with which an item is loaded.
+    pub(super) fn reprieve(&mut self, key: Key<'_>, saved: &SavedItem, now: Instant) -> Deadline {
+        match saved.value_type {
+            ValueType::String => saved.deadline,
+            _ => self.deadline_meanwhile(key, saved.version, saved.deadline, now),
+        }
+    }
+
+    fn deadline_meanwhile(
+        &mut self,
+        key: Key<'_>,
+        version: u64,
+        deadline: Deadline,
+        now: Instant,
+    ) -> Deadline {
+        let Some(overdue) = &mut self.overdue else { return deadline };
+        if deadline.is_past(now.after(REPLAY_MAX)) {
+            overdue.insert(key.into(), (version, deadline));
+            return Deadline::NEVER;
+        }
+        forget(overdue, key);
+        deadline
+    }
+
+    fn replay_item(
+        &mut self,
+        key: Key<'_>,
+        &JournalItem { is_first, value_type, marks, flags, version, deadline, token }: &JournalItem,
+        content: &[u8],
+        now: Instant,
+    ) -> LoadOutcome {
+        if self.has_tombstones() {
+            let live = LiveRecord { deadline, flags, marks, token, value: Value::Whole(content) };
+            let is_stored = value_type == ValueType::String
+                && self
+                    .put_record(key.bytes, self.hash_key(key), version, Some(&live), now)
+                    .is_ok();
+            return if is_stored { LoadOutcome::Done } else { LoadOutcome::NoRoom };
+        }
+        let (is_last, idle_seconds) = (true, 0);
+        let item = SavedItem {
+            is_first,
+            is_last,
+            value_type,
+            marks,
+            flags,
+            version,
+            deadline,
+            idle_seconds,
+        };
+        self.load_record(&SavedRecord { key, item: Some(item), content }, now)
+    }
+
+    fn amend(&mut self, key: Key<'_>, amendment: &Amendment<'_>, now: Instant) -> LoadOutcome {
+        let request = self.look_up(key);
+        match amendment.before.map(|before| (before, self.collection_of(&request, now))) {
+            None => self.remove_record(request.key, request.hash),
+            Some((before, Some(head))) if head.version == before => {}
+            // It has missed a change.
+            Some((before, Some(head))) if head.version < before => return self.leave_out(&request),
+            Some(_) => return LoadOutcome::Done,
+        }
+        if let Some(call) = amendment.call {
+            let request = Request { operation: Operation::Call(call), ..request };
+            // It may fail where limits are lower than they were.
+            if !matches!(self.execute(&request, now), Response::Data(data) if !data.0.starts_with(b"-"))
+            {
+                return self.leave_out(&request);
+            }
+        }
+        let Some(head) = self.collection_of(&request, now) else { return LoadOutcome::NoRoom };
+        item::set_version(self.slab.memory_mut(), head.item, amendment.after);
+        let marks = head.marks & !(STALE | WON) | amendment.marks & (STALE | WON);
+        item::set_used(self.slab.memory_mut(), head.item, head.accessed, marks);
+        let head = Head::read(self.slab.memory(), head.item);
+        let deadline = self.deadline_meanwhile(key, amendment.after, amendment.deadline, now);
+        if self.give_deadline(&request, &head, deadline, now) {
+            LoadOutcome::Done
+        } else {
+            self.leave_out(&request)
+        }
+    }
+
+    /// False if there is no memory for it.
+    fn give_deadline(
+        &mut self,
+        request: &Request<'_>,
+        head: &Head,
+        deadline: Deadline,
+        now: Instant,
+    ) -> bool {
+        if self.deadline_of(head) == deadline {
+            return true;
+        }
+        let head = self.set_deadline(request.hash, head, deadline, now);
+        self.deadline_of(&head) <= deadline
+    }
+
+    fn leave_out(&mut self, request: &Request<'_>) -> LoadOutcome {
+        self.remove_record(request.key, request.hash);
+        LoadOutcome::NoRoom
+    }
+
+    fn look_up<'k>(&self, key: Key<'k>) -> Request<'k> {
+        Request {
+            key: key.bytes,
+            hash: self.hash_key(key),
+            operation: Operation::Get(Get::default()),
+        }
+    }
+
+    fn collection_of(&mut self, request: &Request<'_>, now: Instant) -> Option<Head> {
+        let (_, head) = self.find_settled(request, now).ok()?;
+        (self.type_of(&head) != ValueType::String).then_some(head)
+    }
+}
+
+fn forget(overdue: &mut Overdue, key: Key<'_>) {
+    if !overdue.is_empty() {
+        overdue.remove(&KeyBuf::from(key));
+    }
+}

@@ -1,0 +1,132 @@
+//! The directory of the log.
+//!
+//! ```text
+//! log-lock           locked by the node that uses the directory
+//! log-0000000007     a segment; the highest number is the newest
+//! ```
+//!
+//! Nothing else in it is touched, so it can hold the snapshots too.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, BufReader, Read, Seek};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::server::directory_lock::lock;
+use ringlane_journal::JournalDisk;
+
+const PREFIX: &str = "log-";
+const READ_BYTES: usize = 64 << 10;
+
+/// A directory of segments that this process has to itself.
+#[derive(Clone, Debug)]
+pub(in crate::server) struct JournalDirectory {
+    path: PathBuf,
+    /// The segment that was written last.
+    current: Option<(u64, Arc<File>)>,
+    _lock: Arc<File>,
+}
+
+impl JournalDirectory {
+    /// Takes a directory, which is created if it is missing.
+    ///
+    /// # Errors
+    /// A sentence that says why it cannot be used.
+    pub(in crate::server) fn take(path: &Path) -> Result<Self, String> {
+        let lock = lock(path, "log-lock").map_err(|error| match error {
+            TryLockError::Error(error) => unusable(path, &error),
+            TryLockError::WouldBlock => format!(
+                "another process keeps its log in {}: wait until it has ended, or give this one another --log-dir",
+                path.display()
+            ),
+        })?;
+        let directory = Self { path: path.to_owned(), current: None, _lock: Arc::new(lock) };
+        // After a sync has failed, the kernel may hold pages that it takes for written.
+        if let Some(last) = directory.segments().map_err(|it| unusable(path, &it))?.pop() {
+            forget_cached(&File::open(directory.path_of(last)).map_err(|it| unusable(path, &it))?);
+        }
+        Ok(directory)
+    }
+
+    /// The sentence for an error at the start.
+    pub(in crate::server) fn refusal(&self, error: &io::Error) -> String {
+        unusable(&self.path, error)
+    }
+
+    /// Bytes of all segments.
+    pub(super) fn bytes(&self) -> u64 {
+        let bytes = |segment| fs::metadata(self.path_of(segment)).map_or(0, |it| it.len());
+        self.segments().unwrap_or_default().into_iter().map(bytes).sum()
+    }
+
+    fn path_of(&self, segment: u64) -> PathBuf {
+        self.path.join(format!("{PREFIX}{segment:010}"))
+    }
+
+    fn file(&mut self, segment: u64) -> io::Result<&File> {
+        if self.current.as_ref().is_none_or(|(number, _)| *number != segment) {
+            self.current = Some((segment, Arc::new(writing().open(self.path_of(segment))?)));
+        }
+        Ok(&self.current.as_ref().expect("it was just opened").1)
+    }
+}
+
+impl JournalDisk for JournalDirectory {
+    fn segments(&self) -> io::Result<Vec<u64>> {
+        let mut found = Vec::new();
+        for entry in fs::read_dir(&self.path)? {
+            let path = entry?.path();
+            let number =
+                path.file_name().and_then(|it| it.to_str()?.strip_prefix(PREFIX)?.parse().ok());
+            found.extend(number.filter(|number| self.path_of(*number) == path));
+        }
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    fn open(&self, segment: u64) -> io::Result<impl Read + Seek> {
+        Ok(BufReader::with_capacity(READ_BYTES, File::open(self.path_of(segment))?))
+    }
+
+    fn create(&mut self, segment: u64) -> io::Result<()> {
+        let file = writing().create(true).truncate(true).open(self.path_of(segment))?;
+        self.current = Some((segment, Arc::new(file)));
+        File::open(&self.path)?.sync_all()
+    }
+
+    fn write(&mut self, segment: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file(segment)?.write_all_at(bytes, offset)
+    }
+
+    fn sync(&mut self, segment: u64) -> io::Result<()> {
+        let file = self.file(segment)?;
+        file.sync_data()?;
+        // Nobody reads it before the next start, and the memory is better left to items.
+        forget_cached(file);
+        Ok(())
+    }
+
+    fn remove(&mut self, segment: u64) -> io::Result<()> {
+        fs::remove_file(self.path_of(segment))
+    }
+}
+
+/// Only this user can read the files: they hold what clients have stored.
+fn writing() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    options
+}
+
+/// Has the kernel drop the pages of a file that it need not write. Only advice.
+fn forget_cached(file: &File) {
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
+fn unusable(path: &Path, error: &io::Error) -> String {
+    format!(
+        "cannot keep the log in {} ({error}): give --log-dir a directory with room that this user can write to",
+        path.display()
+    )
+}

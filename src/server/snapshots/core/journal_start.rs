@@ -1,0 +1,36 @@
+//! How a core goes from replaying the log to adding to it.
+
+use std::sync::{Arc, mpsc};
+
+use crate::server::shared_journal::SharedJournal;
+use ringlane_engine::Engine;
+use ringlane_journal::JournalReplay;
+use ringlane_types::key::Databases;
+use ringlane_types::time::Instant;
+
+/// What a core needs to begin its journal.
+#[derive(Clone)]
+pub(in crate::server::snapshots) struct JournalStart {
+    pub journal: Arc<SharedJournal>,
+    /// `None` if its items have survived.
+    pub replay: Option<Arc<JournalReplay>>,
+    /// The files have items that the cores have not got.
+    pub has_left_out: bool,
+    /// A delayed flush of these has become due while no process ran.
+    pub are_due: Databases,
+    /// Dropped when it has begun.
+    pub _waiting: mpsc::Sender<()>,
+}
+
+impl JournalStart {
+    /// Ends the replay, and has all further changes recorded.
+    pub(super) fn obey(self, engine: &mut Engine, now: Instant) {
+        engine.shard.end_replay(now);
+        if let Some(replay) = &self.replay {
+            engine.take_replayed_layout(replay);
+            engine.shard.end_loading(replay.next_version, now);
+        }
+        engine.begin_journal(self.has_left_out, self.are_due);
+        engine.end_journal_turn(now, |turn| self.journal.append(turn));
+    }
+}

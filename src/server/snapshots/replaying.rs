@@ -1,0 +1,190 @@
+//! The keeper and the log of writes: it replays the log behind the snapshot that it has loaded, and has each new
+//! snapshot take the place of a part of it.
+
+use std::io;
+use std::mem;
+use std::sync::Arc;
+use std::sync::mpsc;
+use std::time::Instant;
+
+use super::core::{JournalStart, Order};
+use super::saving::Unsaved;
+use super::{Keeper, directory, shared};
+use crate::server::journal::{JournalDirectory, JournalKeeper, Unsettled};
+use crate::server::node::Node;
+use crate::stats::persistence::LoadTally;
+use ringlane_journal::{
+    JournalBase, JournalFault, JournalLayout, JournalRecord, JournalRecovery, JournalReplay,
+};
+use ringlane_snapshot::SnapshotManifest;
+use ringlane_types::hash::core_of;
+use ringlane_types::key::Databases;
+
+/// Bytes that are collected for a core, and how many such batches may wait there.
+const BATCH_BYTES: usize = 32 << 10;
+const BATCHES_WAITING: usize = 16;
+
+impl Keeper {
+    /// Replays the log behind the snapshot that was loaded, if the node has one, and goes on with it.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start.
+    pub(super) fn replay(
+        &mut self,
+        node: &Arc<Node>,
+        hash_seed: u64,
+        mut loaded: Option<SnapshotManifest>,
+    ) -> Result<(), String> {
+        let Some(directory) = self.journal_directory.take() else { return Ok(()) };
+        let path = node.config.journal.as_ref().expect("it has a directory").directory.display();
+        let begun = Instant::now();
+        let base = loaded.as_ref().map(|it| JournalBase { id: it.id, begun: it.begun });
+        let recovery =
+            JournalRecovery::plan(&directory, base).map_err(|it| directory.refusal(&it))?;
+        if let Some(fault) = recovery.fault {
+            if self.config.is_strict || matches!(fault, JournalFault::OtherFormat { .. }) {
+                return Err(format!(
+                    "the log in {path} {fault}: remove its files to start from the snapshot alone"
+                ));
+            }
+            log::warn!(kind = "log";
+                "the log in {path} {fault}: neither the snapshot nor what was logged before that is served"
+            );
+            self.order_all(node, || Order::Forget);
+            (shared(node).state().status.loaded, loaded) = Default::default();
+        }
+        let replayed = self.feed_changes(node, hash_seed, (&directory, &recovery), loaded.as_ref());
+        if node.is_stopping() {
+            return Ok(());
+        }
+        let (replay, tally) = replayed.map_err(|error| directory.refusal(&error))?;
+        if self.config.is_strict && tally.left_out > 0 {
+            let count = tally.left_out;
+            return Err(format!(
+                "{count} changes in {path} exceed --memory, --max-item-size or --databases: raise that, or start \
+                 without --snapshot-strict"
+            ));
+        }
+        let left_out = tally.left_out + tally.evicted;
+        log::log!(
+            if left_out > 0 { log::Level::Warn } else { log::Level::Info },
+            "replayed {} changes in {:.2} s from {path}; {left_out} did not fit",
+            replay.changes,
+            begun.elapsed().as_secs_f64(),
+        );
+        let before = shared(node).state().status.loaded;
+        let is_partial = loaded.is_none() && !recovery.is_from_origin();
+        let has_left_out = is_partial || left_out + before.left_out + before.evicted > 0;
+        let horizon = recovery.since().filter(|_| is_partial).unwrap_or_default();
+        node.recovered.renew(replay.marks.values(), horizon);
+        let base_bytes = loaded.map_or(0, |manifest| manifest.total(|file| file.bytes));
+        self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
+        self.begin_journals(node, Some(replay), has_left_out);
+        if recovery.fault.is_some() {
+            shared(node).request();
+        }
+        Ok(())
+    }
+
+    /// Has all cores record their changes, before any of them serves.
+    fn begin_journals(&self, node: &Node, replay: Option<JournalReplay>, has_left_out: bool) {
+        let (_waiting, all_have_begun) = mpsc::channel();
+        let are_due =
+            replay.as_ref().map_or(Databases::NONE, |it| it.layout.due_flushes(node.clock.now()));
+        let (journal, replay) =
+            (node.journal.clone().expect("it was started"), replay.map(Arc::new));
+        let start = JournalStart { journal, replay, has_left_out, are_due, _waiting };
+        self.order_all(node, || Order::Journal(start.clone()));
+        drop(start);
+        let _ = all_have_begun.recv();
+    }
+
+    /// Sends each change to the core that has its key now.
+    fn feed_changes(
+        &self,
+        node: &Node,
+        hash_seed: u64,
+        (directory, recovery): (&JournalDirectory, &JournalRecovery),
+        loaded: Option<&SnapshotManifest>,
+    ) -> io::Result<(JournalReplay, LoadTally)> {
+        let summaries = loaded.iter().flat_map(|it| &it.files).map(|file| &file.summary);
+        let first = summaries.clone().next();
+        let layout = first.map(|it| JournalLayout { shown: it.shown, flush_due: it.flush_due });
+        let marks = (0..).zip(summaries.map(|summary| summary.provenance.clone()));
+        let base = (layout.unwrap_or_default(), marks.collect());
+        let (report, reports) = mpsc::channel();
+        let begin = |core| {
+            let (sender, batches) = mpsc::sync_channel(BATCHES_WAITING);
+            self.order(node, core, Order::Replay(batches, report.clone()));
+            (sender, Vec::new())
+        };
+        let mut cores: Vec<_> = (0..self.orders.len()).map(begin).collect();
+        let (count, all, mut read) = (cores.len() as u32, recovery.bytes().max(1), 0);
+        let goes_on = |bytes| {
+            read += bytes;
+            let status = &mut shared(node).state().status;
+            (status.loading_percent, status.loading_bytes) =
+                (Some((read * 100 / all) as u8), (read, all));
+            !node.is_stopping()
+        };
+        let replay = recovery.replay(directory, base, goes_on, |change| {
+            let concerned = match change {
+                JournalRecord::Key(key, _) => {
+                    &mut cores[core_of(key.bytes, hash_seed, count) as usize..][..1]
+                }
+                _ => &mut cores[..],
+            };
+            for (core, batch) in concerned {
+                change.put(batch);
+                if batch.len() >= BATCH_BYTES {
+                    let _ = core.send(mem::replace(
+                        batch,
+                        Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 8),
+                    ));
+                }
+            }
+        });
+        cores.into_iter().for_each(|(core, batch)| _ = core.send(batch));
+        drop(report);
+        let tally = reports.iter().fold(LoadTally::default(), |all, core| LoadTally {
+            left_out: all.left_out + core.left_out,
+            evicted: all.evicted + core.evicted,
+            ..all
+        });
+        Ok((replay?, tally))
+    }
+
+    /// Has the log go on in a segment that belongs to the snapshot `id`, which is about to be taken.
+    pub(super) fn mark_snapshot(&self, id: u64, is_final: bool) -> Result<(), Unsaved> {
+        match self.journal.as_ref().map_or(Ok(()), |journal| journal.rotate(id)) {
+            // Nothing follows it, and the next start sees that it is newer than the log.
+            Err(Unsettled::Failed(_)) if is_final => Ok(()),
+            outcome => Ok(outcome?),
+        }
+    }
+
+    /// Makes sure that the log has each change that a snapshot may hold, and the rest of its transaction.
+    pub(super) fn cover_snapshot(&self, is_final: bool) -> Result<(), Unsaved> {
+        Ok(self.journal.iter().filter(|_| !is_final).try_for_each(|journal| journal.settle())?)
+    }
+
+    /// Removes the part of the log that no snapshot needs, now that there is a new one.
+    pub(super) fn prune_journal(&self, newest: &SnapshotManifest) {
+        let Some(journal) = &self.journal else { return };
+        let kept = directory::generations(&self.config.directory).unwrap_or_default();
+        let ids: Vec<_> = kept.iter().filter_map(|it| Some(it.manifest().ok()?.id)).collect();
+        if let Err(error) = journal.prune(&ids, newest.total(|file| file.bytes)) {
+            log::warn!(kind = "log"; "cannot remove old segments of the log: {error}");
+        }
+    }
+}
+
+impl From<Unsettled> for Unsaved {
+    fn from(unsettled: Unsettled) -> Self {
+        match unsettled {
+            // It would hold a part of that transaction. The log has all that was acknowledged.
+            Unsettled::Stopping => Self::Overtaken,
+            Unsettled::Failed(why) => Self::Failed(why),
+        }
+    }
+}
