@@ -32,6 +32,9 @@ const BATCH_MAX: usize = 100;
 /// Time between two lines about the progress.
 const TELL_EVERY: Duration = Duration::from_secs(2);
 
+/// Why some hashes are left out: without their TTLs the fields would be served for too long.
+const EXPIRING_FIELDS: &str = "fields of hashes cannot expire";
+
 /// Where items come from.
 #[derive(Args, Debug)]
 #[command(group(clap::ArgGroup::new("source").required(true)))]

@@ -115,6 +115,13 @@ fn items_of_redis_and_valkey_move_in_from_their_file_and_from_the_running_server
             assert!(warm(&server, &source).contains(tally), "{program} {source:?}");
             assert_every_type(&server);
         }
+        // Only newer releases have this.
+        if redis(&mut client, "HSET volatile a b") == ":1"
+            && redis(&mut client, "HEXPIRE volatile 900 FIELDS 1 a") == "*1"
+        {
+            let said = warm(&plain_node(), &["--peer", &peer.address]);
+            assert!(said.contains("13 stored, 1 left out (fields of hashes"), "{said}");
+        }
         let (sound, snapshots) =
             (fs::read(&file).expect("it was saved"), directory.join("snapshots"));
         let mut changed = sound.clone();
@@ -200,6 +207,9 @@ fn a_node_is_warmed_by_a_peer_at_a_rate_and_keeps_what_clients_wrote() {
     );
     assert!(said.contains("315 stored, 3 already there\n"), "{said}");
     assert_every_type(&server);
+    let address = peer.address().to_string();
+    let twice = import(&scratch("twice"), &["--peer", &address, "--peer", &address]);
+    assert!(twice.contains("318 stored, 318 already there"), "{twice}");
     let last = "x".repeat(1000) + "1499";
     converse(&server, &[("GET key7", "mine"), ("GET taken", "mine"), ("LLEN queue", ":1")]);
     converse(&server, &[("HLEN huge-hash", ":1500"), ("LINDEX huge-list 1499", &last)]);

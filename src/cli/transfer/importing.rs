@@ -1,5 +1,7 @@
 //! `ringlane snapshot import`: items become the newest snapshot of a directory, all of them or none.
 
+use std::collections::HashSet;
+use std::hash::BuildHasher;
 use std::path::Path;
 
 use super::{Destination, Fate, Item, SourceArguments, wall_time};
@@ -14,11 +16,14 @@ struct Import {
     builder: SnapshotBuilder,
     /// The CAS token of the last item.
     version: u64,
+    /// Hashes of the keys so far: the nodes of a cluster have many in common. A collision costs a miss.
+    keys: HashSet<u64>,
 }
 
 /// Performs the command, and returns what it prints.
 pub(in crate::cli) fn import(directory: &Path, source: &SourceArguments) -> Result<String, String> {
-    let mut import = Import { builder: SnapshotBuilder::new(directory)?, version: 0 };
+    let builder = SnapshotBuilder::new(directory)?;
+    let mut import = Import { builder, version: 0, keys: HashSet::new() };
     let (tally, as_of) = source.transfer(&mut import, None)?;
     let (path, _) = import.builder.finish(as_of, wall_time())?;
     Ok(format!("{}: {tally}\n", path.display()))
@@ -26,7 +31,13 @@ pub(in crate::cli) fn import(directory: &Path, source: &SourceArguments) -> Resu
 
 impl Destination for Import {
     fn store(&mut self, items: &[Item]) -> Result<Vec<Fate>, String> {
+        let mut fates = Vec::new();
         for item in items {
+            let is_new = self.keys.insert(self.keys.hasher().hash_one(&item.key));
+            fates.push(if is_new { Fate::Stored } else { Fate::Present });
+            if !is_new {
+                continue;
+            }
             self.version += 1;
             let Item { value_type, flags, deadline, .. } = *item;
             let parts = parts(item);
@@ -48,7 +59,7 @@ impl Destination for Import {
                 })?;
             }
         }
-        Ok(vec![Fate::Stored; items.len()])
+        Ok(fates)
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::io::{self, ErrorKind};
 
-use super::{Fate, Item, Transfer, database, unreadable, wall_time};
+use super::{EXPIRING_FIELDS, Fate, Item, Transfer, database, unreadable, wall_time};
 use crate::cli::asking::resp::{self, Pipelined};
 use crate::cli::asking::{Port, RedisAnswer, Wire};
 use ringlane_protocol::resp::restored;
@@ -22,6 +22,8 @@ struct Peer {
     database: Database,
     /// Its strings have client flags, which DUMP tells.
     is_ringlane: bool,
+    /// Fields of some of its hashes have TTLs of their own.
+    has_expiring_fields: bool,
 }
 
 pub(super) fn read(port: Port<'_>, transfer: &mut Transfer<'_>) -> Result<(), String> {
@@ -42,7 +44,9 @@ pub(super) fn read(port: Port<'_>, transfer: &mut Transfer<'_>) -> Result<(), St
             }
         };
         let wire = resp::open(port, database.number()).map_err(failed)?;
-        let mut peer = Peer { wire, database, is_ringlane: info.contains("\nringlane_version:") };
+        let is_ringlane = info.contains("\nringlane_version:");
+        let has_expiring_fields = info.split([',', '\r']).any(counts_expiring_fields);
+        let mut peer = Peer { wire, database, is_ringlane, has_expiring_fields };
         let mut cursor = b"0".to_vec();
         loop {
             let keys = peer.scan(&mut cursor).map_err(failed)?;
@@ -62,6 +66,11 @@ pub(super) fn read(port: Port<'_>, transfer: &mut Transfer<'_>) -> Result<(), St
 fn keyspace_line(line: &str) -> Option<(u64, u64)> {
     let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
     Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
+}
+
+/// Whether this part of such a line says that there are hashes whose fields expire, as Redis or Valkey puts it.
+fn counts_expiring_fields(part: &str) -> bool {
+    matches!(part.split_once('='), Some(("subexpiry" | "keys_with_volatile_items", count)) if count != "0")
 }
 
 /// An answer that is no error.
@@ -133,7 +142,24 @@ impl Peer {
                 _ => self.item(key, value_type, strings(value).collect(), (ttl, now)),
             });
         }
+        for item in &mut items {
+            if let Ok(hash @ Item { value_type: ValueType::Hash, .. }) = item
+                && self.has_expiring_fields
+                && self.loses_fields(hash)?
+            {
+                *item = Err(Fate::LeftOut(EXPIRING_FIELDS.into()));
+            }
+        }
         Ok(items)
+    }
+
+    /// Whether a field of a hash has a TTL, or has gone already.
+    fn loses_fields(&mut self, hash: &Item) -> io::Result<bool> {
+        let count = (hash.strings.len() / 2).to_string();
+        let head = [b"HPTTL", &hash.key.bytes[..], b"FIELDS", count.as_bytes()];
+        let fields = hash.strings.iter().step_by(2).map(Vec::as_slice);
+        let ttls = resp::ask(&mut self.wire, &head.into_iter().chain(fields).collect::<Vec<_>>())?;
+        Ok(ttls.list().is_empty() || ttls.list().iter().any(|ttl| *ttl != RedisAnswer::Number(-1)))
     }
 
     fn paged(&mut self, key: &[u8], value_type: ValueType) -> io::Result<Result<Item, Fate>> {

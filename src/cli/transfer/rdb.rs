@@ -12,7 +12,7 @@ use crc::{CRC_64_REDIS, Crc, Table};
 use rdb::constants::encoding_type::{HASH_LIST_PACK_EX, HASH_METADATA_PRE_GA, MODULE, MODULE_2};
 use rdb::{Filter, RdbDecoder, RdbValue, Type};
 
-use super::{Fate, Item, Transfer, database};
+use super::{EXPIRING_FIELDS, Fate, Item, Transfer, database};
 use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::{Deadline, Instant};
@@ -39,8 +39,7 @@ impl Filter for &Types {
         self.is_lost
             .update(|is_lost| is_lost || self.is_valkey && encoding >= HASH_METADATA_PRE_GA);
         let why = match encoding {
-            // Without their TTLs the fields would be served for too long.
-            HASH_METADATA_PRE_GA..=HASH_LIST_PACK_EX => "fields of hashes cannot expire",
+            HASH_METADATA_PRE_GA..=HASH_LIST_PACK_EX => EXPIRING_FIELDS,
             MODULE | MODULE_2 => "there are no modules",
             _ if matches!(Type::from_encoding(encoding), Ok(Type::Stream)) => {
                 "there is no type stream"
