@@ -60,9 +60,7 @@ impl Recovered {
             let why = fault.unwrap_or("it is not known which cluster it is of");
             log::warn!(kind = "members"; "dropping the data that was loaded: {why}");
         }
-        let unloaded = engine.shard.take_unloaded_tombstones();
-        provenance.iter_mut().for_each(|it| it.horizon = it.horizon.max(unloaded));
-        engine.restore(provenance.as_ref(), now);
+        engine.restore(provenance.as_mut(), now);
         *cores_done += 1;
     }
 

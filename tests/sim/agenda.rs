@@ -39,6 +39,8 @@ pub enum Happening {
     },
     Wake,
     Restart,
+    /// A node that is restarted has had its time to leave.
+    TimeUp,
 }
 
 pub struct Due {

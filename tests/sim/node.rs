@@ -114,6 +114,8 @@ pub struct Node {
     pub leaving: bool,
     /// It was ordered to leave, and may not have finished.
     pub told_to_leave: bool,
+    /// It is started again when it has left.
+    pub returns: bool,
     pub handed_over: bool,
     /// Latest view, for checks.
     pub view: Option<Arc<View>>,
@@ -284,6 +286,7 @@ impl Node {
             is_deaf: false,
             leaving: false,
             told_to_leave: false,
+            returns: false,
             handed_over: false,
             view: None,
             full: HashSet::new(),

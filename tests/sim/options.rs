@@ -141,6 +141,7 @@ pub struct Figures {
     pub crashes: u64,
     /// Those while another node was dead, and replaced.
     pub crashes_beyond: u64,
+    /// And restarts of all nodes at once.
     pub power_cuts: u64,
     /// Starts with data.
     pub restored: u64,

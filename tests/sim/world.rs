@@ -217,7 +217,7 @@ impl World {
             let now = self.now;
             self.nodes[at].on_governor(GovernorEvent::Shutdown, now, &|_| false, &mut goodbye);
             self.gossip(at, goodbye.datagrams);
-            self.nodes[at].leaving = true;
+            self.nodes[at].leaving = !self.nodes[at].returns;
             self.end(at);
         }
         self.wake(at);
@@ -315,6 +315,9 @@ impl World {
             }
             return;
         }
+        if matches!(what, Happening::TimeUp) && self.nodes[at].returns {
+            return self.restart(at, 1000);
+        }
         if !self.nodes[at].running || self.nodes[at].boot != boot {
             return;
         }
@@ -361,6 +364,7 @@ impl World {
                 });
             }
             Happening::Restart => unreachable!("handled above"),
+            Happening::TimeUp => unreachable!("its node was told to return"),
         }
     }
 

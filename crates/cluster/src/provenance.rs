@@ -57,7 +57,8 @@ impl Provenance {
 
     /// Whether it is so far ahead of the clock that no node would take its versions.
     pub fn is_ahead_of(&self, now: Instant) -> bool {
-        self.version_bound().is_beyond(CLOCKS_DIFFER_MAX, now)
+        let newest = self.newest.max(self.flushed.newest()).instant().after(UNRECORDED_MAX);
+        newest.max(self.current_until).max(self.horizon) > now.after(CLOCKS_DIFFER_MAX)
     }
 
     /// Appends it to a message or a file.
@@ -118,6 +119,8 @@ pub(crate) mod tests {
         assert!(data.version_bound() > data.newest);
         assert!(!data.is_ahead_of(Instant::from_millis(90_000)));
         assert!(data.is_ahead_of(Instant::from_millis(60_000)));
+        let endless = Provenance { newest: Version(u64::MAX), ..data };
+        assert!(endless.is_ahead_of(Instant::from_millis(90_000)));
     }
 
     #[test]

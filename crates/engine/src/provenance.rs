@@ -2,7 +2,10 @@
 
 use crate::Engine;
 use crate::cluster::NoPeers;
+use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::version::Version;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
 impl Engine {
@@ -28,10 +31,18 @@ impl Engine {
         provenance.map_or(now, |provenance| provenance.current_until)
     }
 
-    /// All has been loaded into a core of a cluster, and is of this provenance. Without one it is dropped.
-    pub fn restore(&mut self, provenance: Option<&Provenance>, now: Instant) {
+    /// All has been loaded into a core of a cluster, and is of this provenance, to which is added what only the records
+    /// show. Without one they are dropped.
+    pub fn restore(&mut self, provenance: Option<&mut Provenance>, now: Instant) {
         match provenance {
-            Some(it) => self.coordinate(now, &mut NoPeers, |core, turn| core.restore(it, turn)),
+            Some(it) => {
+                it.horizon = it.horizon.max(self.shard.take_unloaded_tombstones());
+                for database in Database::all() {
+                    let version = Version(self.shard.flushed_records(database));
+                    it.flushed.add(&Flushed::of(Databases::only(database), version));
+                }
+                self.coordinate(now, &mut NoPeers, |core, turn| core.restore(it, turn));
+            }
             // In the log, all cores have to say so.
             None if self.shard.has_journal() => self.forget_loaded(),
             None if self.shard.record_count() > 0 || self.transactions.next_flush().is_some() => {

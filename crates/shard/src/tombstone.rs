@@ -132,7 +132,8 @@ impl Shard {
         self.tombstones.as_deref().map_or(Instant::default(), horizon)
     }
 
-    pub(super) fn tombstone_count(&self) -> u64 {
+    /// Tombstones, including those whose time is over.
+    pub fn tombstone_count(&self) -> u64 {
         self.tombstones.as_ref().map_or(0, |tombstones| tombstones.table.len())
     }
 

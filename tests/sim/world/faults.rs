@@ -39,7 +39,7 @@ impl World {
         if self.options.changes_quorums {
             self.ask_for_quorums(at);
         }
-        match self.random.random_range(0..13) {
+        match self.random.random_range(0..if self.options.keeps_data { 18 } else { 13 }) {
             0..3 => {
                 self.cut_off(at);
             }
@@ -47,8 +47,10 @@ impl World {
                 self.trace(|| "the network is whole".into());
                 self.network.heal();
             }
-            6 if self.options.keeps_data && self.is_healthy() => self.cut_power(),
-            6..8 if spare > 0 && self.nodes[at].running && self.may_lose_one() => {
+            // Where tombstones are lost, the data of too many might have to be dropped.
+            13 if !self.options.forgets_early && self.is_healthy() => self.cut_power(),
+            14 if !self.options.forgets_early && self.is_healthy() => self.restart_all(),
+            6..8 | 15.. if spare > 0 && self.nodes[at].running && self.may_lose_one() => {
                 self.trace(|| format!("n{at} crashes"));
                 self.figures.crashes += 1;
                 self.figures.crashes_beyond += u64::from(!self.is_healthy());

@@ -51,16 +51,35 @@ impl World {
         self.trace(|| "the power fails".into());
         self.figures.power_cuts += 1;
         for at in 0..self.nodes.len() {
-            if self.nodes[at].running {
-                self.end(at);
-                if self.options.sabotage == Some(Sabotage::SyncNothing) {
-                    self.tear_journals(at);
-                }
-                let away_max = [2000, 2000, 25_000][self.random.random_range(0..3)];
-                let after = Duration::from_millis(self.random.random_range(100..away_max));
-                self.schedule(at, after, Happening::Restart);
+            let away_max = [2000, 2000, 25_000][self.random.random_range(0..3)];
+            self.restart(at, away_max);
+            if self.options.sabotage == Some(Sabotage::SyncNothing) {
+                self.tear_journals(at);
             }
         }
+    }
+
+    /// All nodes are told to leave at once. The first are back before the last have ended.
+    pub(super) fn restart_all(&mut self) {
+        self.trace(|| "all are restarted".into());
+        self.figures.power_cuts += 1;
+        for at in 0..self.nodes.len() {
+            if self.nodes[at].running {
+                (self.nodes[at].returns, self.nodes[at].told_to_leave) = (true, true);
+                self.tell(at, GovernorEvent::Leave);
+                let after = Duration::from_millis(self.random.random_range(1..3000));
+                self.schedule(at, after, Happening::TimeUp);
+            }
+        }
+    }
+
+    /// Node `at` ends if it runs, and starts again within so many milliseconds unless it has left for good.
+    pub(super) fn restart(&mut self, at: usize, away_max: u64) {
+        if self.nodes[at].running {
+            self.end(at);
+        }
+        let after = Duration::from_millis(self.random.random_range(100..away_max));
+        self.schedule(at, after, Happening::Restart);
     }
 
     /// Node `at`, which is about to start, loads what its former process has left.
@@ -95,6 +114,10 @@ impl World {
         let mut world = Self::with_copies(seed, keeping(seed, quorums, sabotage))?;
         world.stop(0, false)?;
         world.pass(Duration::from_secs(8))?;
+        if seed.is_multiple_of(3) {
+            world.start_node(world.nodes.len());
+            world.pass(Duration::from_secs(8))?;
+        }
         match seed % 4 {
             0 => world.flush_all(1),
             _ => world.delete(0..KEYS)?,

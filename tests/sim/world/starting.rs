@@ -39,7 +39,7 @@ impl World {
             Boot(self.now.as_millis().max(self.nodes.get(at).map_or(0, |node| node.boot.0 + 1)));
         let seed = self.random.random();
         let secret = Rc::new(HashSecret::of_seed(seed));
-        let node = Node::new(Parts {
+        let mut node = Node::new(Parts {
             id: format!("n{at}"),
             boot,
             address: address(number),
@@ -62,6 +62,10 @@ impl World {
             sabotage: self.options.sabotage,
             shards: self.options.shards,
         });
+        if let Some(former) = self.nodes.get(at).filter(|_| self.options.keeps_data) {
+            // Keys stay with the journals of their cores.
+            node.hash_seed = former.hash_seed;
+        }
         let former = self.nodes.get_mut(at).into_iter().flat_map(|node| &mut node.cores);
         let journals = former.filter_map(|core| core.store.journal.take()).collect();
         if at == self.nodes.len() {

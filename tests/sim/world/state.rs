@@ -18,6 +18,7 @@ impl World {
         let members: Vec<&Node> = self.nodes.iter().filter(|node| !node.leaving).collect();
         members.iter().filter(|node| node.running).all(|node| {
             node.stopped_until <= self.now
+                && !node.returns
                 && node.governor.roster().is_some_and(|roster| {
                     let is_placed = |node: &&Node| {
                         let member = roster.member(node.key());

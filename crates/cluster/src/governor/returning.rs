@@ -94,9 +94,9 @@ impl Governor {
         self.roster().is_none().then(brought)
     }
 
-    /// Another node says what it brings.
+    /// Another node says what it brings. Gossip may not have shown it yet.
     pub(super) fn note_brought(&mut self, from: NodeKey, brought: (RosterMember, Provenance)) {
-        if brought.0.key == from && !brought.0.is_replaced() && self.is_boot_alive(&brought.0) {
+        if brought.0.key == from && !brought.0.is_replaced() {
             self.returning.others.insert(from, brought);
         }
     }

@@ -100,7 +100,7 @@ impl CoreSnapshots {
                 let (next_version, chosen) =
                     terms.as_ref().map_or((0, now), |it| (it.next_version, it.chosen));
                 tally.evicted = engine.shard.end_loading(next_version, chosen);
-                tally.items = engine.shard.record_count();
+                tally.items = engine.shard.record_count() - engine.shard.tombstone_count();
                 terms.iter().for_each(|terms| engine.load_flushes(&terms.first_core, chosen));
                 let _ = report.send(*tally);
                 self.load = None;
