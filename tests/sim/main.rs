@@ -12,6 +12,7 @@
 //! RINGLANE_SIM_SEED=4711 cargo test --test sim one_seed -- --nocapture
 //! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_TRANSACTIONS=1 cargo test --test sim one_seed -- --nocapture
 //! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_DATA=1 cargo test --test sim one_seed -- --nocapture
+//! RINGLANE_SIM_OUTAGES=1000 cargo test --profile sim --test sim no_deleted_key
 //! RINGLANE_SIM_NODES=100 cargo test --profile sim --test sim a_large_cluster -- --nocapture
 //! ```
 
@@ -263,7 +264,9 @@ fn withstands(
     outage: impl Fn(u64, Option<Sabotage>) -> Result<(), String>,
     sabotage: Option<Sabotage>,
 ) {
-    for seed in 1..if cfg!(debug_assertions) { 5 } else { 100 } {
+    let end =
+        setting("RINGLANE_SIM_OUTAGES").unwrap_or(if cfg!(debug_assertions) { 5 } else { 100 });
+    for seed in 1..end {
         outage(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
     if sabotage.is_some() {

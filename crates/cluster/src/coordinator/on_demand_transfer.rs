@@ -20,6 +20,7 @@ use super::replicas::{Replica, State};
 use super::{Coordinator, Effects, Turn};
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
 
 /// Keys of a transaction that begin to be fetched each time it is looked at.
 const FETCHED_AHEAD_MAX: usize = 64;
@@ -144,15 +145,23 @@ impl Coordinator {
                 Sent::No => {}
             }
         }
-        self.continue_fetch(operation)
+        self.continue_fetch(operation, turn.now)
     }
 
     /// Continues when enough have answered.
-    pub(super) fn continue_fetch(&mut self, operation: &mut Operation) -> Step {
+    pub(super) fn continue_fetch(&mut self, operation: &mut Operation, now: Instant) -> Step {
         let Operation { task, phase: Phase::Fetching(fetch) } = operation else {
             unreachable!("the caller has seen its phase");
         };
-        if !fetch.is_complete(self.settings.replication.is_strict()) {
+        // Old data may hold a deleted key, so whoever lives is waited for, also before there is a link with it.
+        let transfer = self.topology.pending_transfer(task.asked.point, task.fetched_epoch);
+        let lives = |holder: &Replica<Version>| {
+            !matches!(holder.state, State::Answered(_))
+                && !self.transfers.is_dead((holder.node, holder.boot), &self.topology, now)
+        };
+        let is_awaited =
+            transfer.is_some_and(|it| it.is_exchange) && fetch.holders.iter().any(lives);
+        if !fetch.is_complete(is_awaited || self.settings.replication.is_strict()) {
             return Step::Wait;
         }
         assert!(fetch.epoch > task.fetched_epoch, "transfers are handled in their order");

@@ -31,6 +31,8 @@ pub(super) const PULL_BYTES: u32 = 32 << 10;
 const AHEAD_MAX: Duration = Duration::from_millis(50);
 /// A part that has not arrived after this is requested again.
 const PULL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// Gossip shows a living member within this time of the view that names it.
+const SHOWN_WITHIN: Duration = Duration::from_secs(3);
 /// Keys remembered as fetched while a range is being copied; beyond that they are fetched again.
 const FETCHED_MAX: usize = 1 << 16;
 /// Records examined per call in search of those that this node no longer owns.
@@ -132,6 +134,17 @@ impl RangeTransfers {
     pub(super) fn left(&self) -> (usize, u64) {
         let bytes = self.pulls.iter().map(|pull| pull.bytes_left);
         (self.pulls.len(), bytes.fold(0, u64::saturating_add))
+    }
+
+    /// Whether gossip says that this boot of a node is dead, or should have shown it by now.
+    pub(super) fn is_dead(
+        &self,
+        (node, boot): (NodeKey, Boot),
+        topology: &Topology,
+        now: Instant,
+    ) -> bool {
+        let since = topology.peers.dead_since(node, boot, self.view_since.after(SHOWN_WITHIN));
+        since.is_some_and(|since| since <= now)
     }
 
     /// Whether the key with this hash has been fetched from enough of its former holders.

@@ -258,7 +258,7 @@ impl Coordinator {
                     fetch.holders.on_reply(from.node, state);
                     match state {
                         State::Unasked => Step::Wait,
-                        _ => this.continue_fetch(operation),
+                        _ => this.continue_fetch(operation, turn.now),
                     }
                 }
                 _ => Step::Wait,
