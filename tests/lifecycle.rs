@@ -11,6 +11,8 @@ mod snapshots;
 mod support;
 #[path = "lifecycle/transfers.rs"]
 mod transfers;
+#[path = "lifecycle/warm.rs"]
+mod warm;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

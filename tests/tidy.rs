@@ -42,7 +42,9 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 13] = [
+const UNSAFE_ALLOWED: [&str; 15] = [
+    "crates/shard/src/region.rs",
+    "src/server/warm/mapping.rs",
     "loadgen/src/net.rs",
     "crates/shard/src/prefetch.rs",
     "src/server/glommio_fd.rs",

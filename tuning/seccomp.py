@@ -278,6 +278,19 @@ def exercise_snapshots(start, directory):
         ended(server)
 
 
+def exercise_memory(start):
+    """A node creates its memory, the next one goes on with it, and the last stores it anew."""
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        for number, megabytes in enumerate((16, 16, 20)):
+            port = free_port()
+            server = start("-p", port, "-t", 1, "-m", megabytes, "--memory-dir", directory)
+            client = Client(("127.0.0.1", port))
+            stored = client.ask(b"add kept 0 0 1\r\n1\r\n", b"\r\n") == b"STORED\r\n"
+            assert stored == (number == 0), "the memory was not kept"
+            terminate(server)
+            ended(server)
+
+
 def exercise(server_path, wrapper=(), watch=lambda pid: None):
     """Runs the server several times, as differently as its flags allow, and talks to it."""
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
@@ -348,6 +361,7 @@ def exercise(server_path, wrapper=(), watch=lambda pid: None):
 
         exercise_secrets(start, directory, server_path)
         exercise_snapshots(start, directory)
+        exercise_memory(start)
 
         # Two nodes of a cluster, which answer for each other; one is killed, one leaves.
         key = Path(directory, "key")

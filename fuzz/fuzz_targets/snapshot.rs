@@ -1,10 +1,11 @@
 #![no_main]
-//! Bytes as each file of a snapshot, and as the records of a batch whose checksum is right.
+//! Bytes as each file of a snapshot, as the header of a file of memory, and as the records of a batch whose checksum is right.
 
-use ringlane_snapshot::{BatchReader, CoreFile, SavedRecords, SnapshotManifest};
+use ringlane_snapshot::{BatchReader, CoreFile, MemoryHeader, SavedRecords, SnapshotManifest};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let _ = SnapshotManifest::decode(input);
+    let _ = MemoryHeader::decode(input, 1).map(|header| header.terms.file_bytes());
     let file = CoreFile { bytes: input.len() as u64, checksum: 0, summary: Default::default() };
     if let Ok(mut reader) = BatchReader::new(input, 0, 0, &file) {
         while let Ok(Some(_)) = reader.next_batch() {}

@@ -109,6 +109,9 @@ mod tests {
             notify-keyspace-events = "KEA"
             change-channel = "changes"
             prefix-delimiter = ":"
+            memory-dir = "/dev/shm/ringlane"
+            memory-fd-store = false
+            memory-max-age = "1m"
             snapshot-dir = "/var/lib/ringlane"
             snapshot-every = "15m"
             snapshot-keep = 3

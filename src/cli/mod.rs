@@ -30,6 +30,7 @@ mod tls;
 mod transfer;
 mod users_file;
 mod values;
+mod warm;
 
 use memcached::{MemcachedFlags, REFUSED};
 pub use reread::ConfigFile;

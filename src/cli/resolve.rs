@@ -80,6 +80,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         notifications: notifications(&settings),
         snapshots: super::snapshots::resolve(&settings)?,
         journal: super::journal::resolve(&settings)?,
+        warm: super::warm::resolve(&settings)?,
         pid_file: settings.pid_file,
         queues: Queues::for_cores(cpus.len()),
         cluster,

@@ -267,6 +267,16 @@ pub struct Settings {
     /// Write the process id to this file while the server runs
     #[arg(short = 'P', long, alias = "pidfile", value_name = "FILE", help_heading = LOG)]
     pub pid_file: Option<PathBuf>,
+    /// Keep the items in a file there, on tmpfs or hugetlbfs, for the next process [default: none]
+    #[arg(long, value_name = "DIR", help_heading = WARM)]
+    pub memory_dir: Option<PathBuf>,
+    /// Keep them in systemd's file descriptor store instead
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = WARM)]
+    pub memory_fd_store: Option<bool>,
+    /// Take over no memory that was unused for longer [default: 10m]
+    #[arg(long, value_name = "DURATION", help_heading = WARM)]
+    #[serde(deserialize_with = "text")]
+    pub memory_max_age: Option<UnitDuration>,
     /// Save the items there at shutdown and by command, and load them at the start [default: none]
     #[arg(long, value_name = "DIR", help_heading = SNAPSHOTS)]
     pub snapshot_dir: Option<PathBuf>,
@@ -468,7 +478,9 @@ const TLS: &str = "TLS";
 const CORES: &str = "Cores";
 const ITEMS: &str = "Items";
 const CLIENTS: &str = "What clients may do";
+const WARM: &str = "Warm restart";
 const SNAPSHOTS: &str = "Snapshots and the log of writes";
+
 const CLUSTER: &str = "Cluster";
 const LOG: &str = "Log and statistics";
 

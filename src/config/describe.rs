@@ -80,6 +80,7 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     describe_notifications(&config.notifications, &mut line);
     config.snapshots.iter().for_each(|snapshots| line("snapshots", snapshots.describe()));
     config.journal.iter().for_each(|journal| line("log of writes", journal.describe()));
+    config.warm.iter().for_each(|warm| line("lasting memory", warm.describe()));
     if let Some(path) = &config.pid_file {
         line("pid file", path.display().to_string());
     }

@@ -25,6 +25,7 @@ mod slow_log;
 mod snapshots;
 pub mod tls;
 pub mod values;
+mod warm;
 
 pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
@@ -40,6 +41,7 @@ use size::Size;
 pub use slow_log::SlowLogConfig;
 pub use snapshots::{SnapshotConfig, SnapshotSchedule};
 use tls::TlsConfig;
+pub use warm::{MemoryPlace, WarmConfig};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -172,6 +174,8 @@ pub struct Config {
     pub snapshots: Option<SnapshotConfig>,
     /// The log of writes; `None` for a node without one.
     pub journal: Option<JournalConfig>,
+    /// Memory that outlives the process.
+    pub warm: Option<WarmConfig>,
     /// Bounds of every queue and buffer.
     pub queues: Queues,
     /// Cluster settings. `None` for a standalone node.
@@ -329,6 +333,7 @@ impl Default for Config {
             pid_file: None,
             snapshots: None,
             journal: None,
+            warm: None,
             queues: Queues::default(),
             cluster: None,
         }

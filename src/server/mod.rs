@@ -73,6 +73,7 @@ mod topology;
 mod transport;
 mod unix_socket;
 pub mod users_file;
+mod warm;
 mod watchers;
 mod worker;
 
@@ -87,6 +88,7 @@ use prefault::{PrefaultSender, Prefaulter};
 use signals::Signals;
 use snapshots::{CoreSnapshots, Keeper};
 use tls::Tls;
+use warm::{Beginning, CoreMemory, WarmMemory};
 use worker::{Worker, WorkerParts};
 
 /// Submission queue entries of a net ring.
@@ -113,6 +115,8 @@ pub enum ServerError {
     Tls(String),
     /// A snapshot cannot be loaded or saved; this sentence says why.
     Snapshot(String),
+    /// The memory that outlives the process cannot be had; this sentence says why.
+    Memory(String),
     /// Signals cannot be received.
     Signals(io::Error),
     /// An eventfd cannot be created.
@@ -154,7 +158,9 @@ impl fmt::Display for ServerError {
             ServerError::Core { cpu, reason } => {
                 write!(f, "cannot start a core on CPU {cpu}: {reason}")
             }
-            ServerError::Tls(sentence) | ServerError::Snapshot(sentence) => f.write_str(sentence),
+            ServerError::Tls(sentence)
+            | ServerError::Memory(sentence)
+            | ServerError::Snapshot(sentence) => f.write_str(sentence),
             ServerError::Signals(error) => write!(f, "cannot receive signals: {error}"),
             ServerError::Doorbell(error) => write!(f, "cannot create an eventfd: {error}"),
             ServerError::Random(error) => {
@@ -200,14 +206,15 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
         admin::open(&config).map_err(|(address, error)| ServerError::Listen { address, error })?;
     let others = cluster::sockets::open(&config)
         .map_err(|(address, error)| ServerError::Listen { address, error })?;
-    let hash_seed = random_seed();
-    let StartedCores { node, handles, lanes, keeper } = start_cores(config, listeners, hash_seed)?;
+    let StartedCores { node, handles, lanes, keeper, hash_seed, memory } =
+        start_cores(config, listeners, random_seed())?;
     let pid_file = node.config.pid_file.as_deref().map(pid_file::write);
     let pid_file = pid_file.transpose().map_err(ServerError::PidFile)?;
     let control = control_executor::start(node.clone(), lanes, admin, others, hash_seed)
         .map_err(ServerError::Control)?;
     let listening = signals.deliver_to(node.clone()).map_err(ServerError::Signals)?;
-    let keeping = keeper.map_or(Ok(None), |keeper| keeper.start(node.clone(), hash_seed));
+    let keeping =
+        keeper.map_or(Ok(None), |keeper| keeper.start(node.clone(), hash_seed, memory.as_deref()));
     if keeping.is_err() {
         node.stop();
     } else if !node.is_stopping() {
@@ -222,6 +229,7 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
     listening.end();
     drop(pid_file);
     kept.map_err(ServerError::Snapshot)?;
+    memory.iter().for_each(|memory| memory.note_saved(&node));
     log::info!(kind = "stop"; "stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
     match (node.superseded_by(), &node.config.cluster) {
         (Some(by), Some(cluster)) => {
@@ -239,9 +247,13 @@ struct StartedCores {
     lanes: Vec<MessageLane>,
     /// They wait for it, on a node that takes snapshots.
     keeper: Option<Keeper>,
+    /// By which keys fall to them.
+    hash_seed: u64,
+    /// Theirs, if it outlives the process.
+    memory: Option<Arc<WarmMemory>>,
 }
 
-/// Starts the cores of a node, each with its listeners.
+/// Starts the cores of a node, each with its listeners. Memory that is taken over has its own `hash_seed`.
 fn start_cores(
     config: Config,
     listeners: Vec<Vec<Listener>>,
@@ -255,9 +267,11 @@ fn start_cores(
     process::reserve_descriptors(doorbells[0].eventfd(), preflight::files_needed(&config));
     let ring_bytes = config.queues.mesh_ring_bytes as usize;
     let (meshes, lanes) = mesh::build(core_count, ring_bytes, doorbells.clone());
-    let hash_secret = draw_secret().map_err(ServerError::Random)?;
+    let secret = draw_secret().map_err(ServerError::Random)?;
     let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
     let (keeper, mut snapshots) = Keeper::open(&config).map_err(ServerError::Snapshot)?;
+    let Beginning { hash_seed, hash_secret, memory, cores: mut memories } =
+        warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);
     let node = Arc::new(Node::new(config, doorbells, tls, other_files));
 
@@ -270,10 +284,10 @@ fn start_cores(
         let hash_secret = hash_secret.clone();
         let parts =
             CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender };
-        let snapshots = snapshots.next();
+        let (snapshots, memory) = (snapshots.next(), memories.next());
         let started = started.clone();
         let handle = executor::builder(&format!("core-{core}"), Placement::Fixed(cpu))
-            .spawn(move || async move { run_core(parts, snapshots, started) })
+            .spawn(move || async move { run_core(parts, snapshots, memory, started) })
             .map_err(|error| ServerError::Core { cpu, reason: thread_refusal(&error) })?;
         handles.push(handle);
     }
@@ -284,7 +298,7 @@ fn start_cores(
             reason: error.to_string(),
         })?;
     }
-    Ok(StartedCores { node, handles, lanes, keeper })
+    Ok(StartedCores { node, handles, lanes, keeper, hash_seed, memory })
 }
 
 struct CoreParts {
@@ -350,14 +364,17 @@ fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecr
 fn run_core(
     parts: CoreParts,
     mut snapshots: Option<CoreSnapshots>,
+    mut memory: Option<CoreMemory>,
     started: mpsc::Sender<(usize, io::Result<()>)>,
 ) {
     let CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender } = parts;
     let config = &node.config;
     let mut engine = new_engine(&node, core, hash_seed, Rc::new(hash_secret));
+    memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
     let allowed = engine.shard.allowed_bytes();
     process::prefer_huge_pages(&mut engine.shard.memory_mut()[..allowed]);
     let mut prefaulter = Prefaulter::new(engine.shard.memory_mut(), prefault_sender);
+    prefaulter.is_shared = memory.is_some();
     if config.lock_memory
         && let Err(error) = prefaulter.lock_all()
     {
@@ -365,6 +382,7 @@ fn run_core(
         let _ = started.send((core, Err(error)));
         return;
     }
+    memory.into_iter().for_each(|memory| memory.finish(&mut engine, &node, &mut prefaulter));
     let ring = NetRingConfig {
         entries: NET_RING_ENTRIES,
         buffer_count: config.queues.receive_buffers,
@@ -391,6 +409,8 @@ fn run_core(
         let parts = WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter };
         let mut engine = Worker::new(parts).run(&mut snapshots);
         snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));
+        engine.keep_provenance();
+        engine.shard.close(node.clock.now());
     }
 }
 
@@ -432,16 +452,17 @@ fn eventfd() -> io::Result<OwnedFd> {
     rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC).map_err(io::Error::from)
 }
 
-/// The keys of the secret hash, from the kernel: other random numbers of the process, which may
+/// What the keys of the secret hash are made of, from the kernel: other random numbers of the process, which may
 /// become known, must reveal nothing about them.
-fn draw_secret() -> io::Result<HashSecret> {
-    let mut failed = None;
-    let secret = HashSecret::drawn(|| {
+fn draw_secret() -> io::Result<Vec<u64>> {
+    let (mut failed, mut secret) = (None, Vec::new());
+    HashSecret::drawn(|| {
         let mut word = [0; 8];
         // This few bytes come whole or not at all.
         let got = rustix::rand::getrandom(&mut word[..], rustix::rand::GetRandomFlags::empty());
         failed = got.err().or(failed);
-        u64::from_ne_bytes(word)
+        secret.push(u64::from_ne_bytes(word));
+        0
     });
     failed.map_or(Ok(secret), |error| Err(error.into()))
 }

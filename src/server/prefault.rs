@@ -39,6 +39,8 @@ pub(super) enum PrefaultRequest {
     Touch {
         /// The range.
         range: Range<usize>,
+        /// It is a part of a file.
+        is_shared: bool,
         /// The end of the part done so far, for the requester.
         done: Arc<AtomicUsize>,
     },
@@ -52,12 +54,15 @@ pub(super) fn start() -> io::Result<(PrefaultSender, JoinHandle<()>)> {
     let thread = thread::Builder::new().name("populate".into()).spawn(move || {
         use_batch_scheduling();
         for request in requests {
-            let PrefaultRequest::Touch { range, done } = request else {
+            let PrefaultRequest::Touch { range, is_shared, done } = request else {
                 trim_heap();
                 continue;
             };
             for start in range.clone().step_by(HUGE_PAGE_BYTES) {
                 let end = (start + HUGE_PAGE_BYTES).min(range.end);
+                if is_shared {
+                    make_huge(&(start..end));
+                }
                 populate(&(start..end));
                 // Relaxed: no other data depends on it, since the kernel manages the memory.
                 done.store(end, Ordering::Relaxed);
@@ -70,6 +75,8 @@ pub(super) fn start() -> io::Result<(PrefaultSender, JoinHandle<()>)> {
 /// Prefaults the memory of one shard.
 pub(super) struct Prefaulter {
     prefault_sender: PrefaultSender,
+    /// The memory is that of a file.
+    pub(super) is_shared: bool,
     start: usize,
     end: usize,
     /// Bytes that the shard may use.
@@ -91,7 +98,17 @@ impl Prefaulter {
         let end = start + memory.len();
         let done = Arc::new(AtomicUsize::new(ready));
         let (allowed, grown_at) = (memory.len(), Instant::default());
-        Self { prefault_sender, start, end, allowed, used: 0, grown_at, ready, done }
+        Self {
+            prefault_sender,
+            is_shared: false,
+            start,
+            end,
+            allowed,
+            used: 0,
+            grown_at,
+            ready,
+            done,
+        }
     }
 
     /// Keeps ahead of `shard`, and gives back a piece of what it may no longer use. Call it each turn. Returns
@@ -133,6 +150,10 @@ impl Prefaulter {
     /// # Errors
     /// If that much cannot be locked or is not available.
     pub(super) fn lock_all(&mut self) -> io::Result<()> {
+        if self.is_shared {
+            let starts = (self.start..self.end).step_by(HUGE_PAGE_BYTES);
+            starts.for_each(|start| make_huge(&(start..self.end.min(start + HUGE_PAGE_BYTES))));
+        }
         let start = std::ptr::without_provenance(self.start);
         // SAFETY: locking memory changes neither contents nor access.
         if unsafe { libc::mlock(start, self.end - self.start) } != 0 {
@@ -179,6 +200,7 @@ impl Prefaulter {
         if wanted > self.ready {
             let request = PrefaultRequest::Touch {
                 range: self.ready / PAGE_BYTES * PAGE_BYTES..wanted,
+                is_shared: self.is_shared,
                 done: self.done.clone(),
             };
             self.ready = wanted;
@@ -241,6 +263,19 @@ fn populate(range: &Range<usize>) {
     unsafe { libc::madvise(start, bytes, libc::MADV_POPULATE_WRITE) };
 }
 
+/// Makes one huge page of a range of a file on tmpfs. Advice alone does not, unless the host is set up for it.
+fn make_huge(range: &Range<usize>) {
+    /// Of Linux 6.1.
+    const MADV_COLLAPSE: i32 = 25;
+    if range.len() == HUGE_PAGE_BYTES {
+        // The kernel makes none of nothing.
+        populate(&(range.start..range.start + PAGE_BYTES));
+        let start = std::ptr::without_provenance_mut(range.start);
+        // SAFETY: it changes no contents, whatever is mapped there by now. An error changes nothing.
+        unsafe { libc::madvise(start, HUGE_PAGE_BYTES, MADV_COLLAPSE) };
+    }
+}
+
 /// Gives back whole pages that are free in the heaps of all threads. Left to itself, the allocator
 /// keeps what lies below anything in use, and after long buffers were freed all of it.
 fn trim_heap() {
@@ -251,18 +286,22 @@ fn trim_heap() {
     };
 }
 
-/// Returns the whole pages of `memory`, which is on the heap, to the kernel: they read as zeroes
+/// Returns the whole pages of `memory`, on the heap or of a file, to the kernel: they read as zeroes
 /// from now on, and are allocated again when touched.
-fn discard(memory: &mut [u8]) {
+pub(super) fn discard(memory: &mut [u8]) {
     let skip = memory.as_ptr().align_offset(PAGE_BYTES).min(memory.len());
     let pages = &mut memory[skip..];
     let bytes = pages.len() / PAGE_BYTES * PAGE_BYTES;
     // SAFETY: the range is mutably borrowed, so the compiler guarantees that no one else accesses
     // it while it becomes zeroes, a valid value of any byte. The kernel does not use it either:
     // receives and sends go to and from items, and there is no item in the memory that a shard lends
-    // for this (`Shard::untouched_mut`, `Shard::take_surplus`). Heap memory is
-    // private and not backed by a file, so it reads as zeroes afterwards.
-    unsafe { libc::madvise(pages.as_mut_ptr().cast(), bytes, libc::MADV_DONTNEED) };
+    // for this (`Shard::untouched_mut`, `Shard::take_surplus`). The first advice makes a hole in a
+    // file and is refused for the heap, which is private, so both read as zeroes afterwards.
+    unsafe {
+        if libc::madvise(pages.as_mut_ptr().cast(), bytes, libc::MADV_REMOVE) != 0 {
+            libc::madvise(pages.as_mut_ptr().cast(), bytes, libc::MADV_DONTNEED);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -323,6 +362,7 @@ mod tests {
         let end = start + memory.len();
         assert!(done.load(Ordering::Relaxed) == ready, "all that was asked for is ready");
         let mut prefaulter = Prefaulter {
+            is_shared: false,
             prefault_sender,
             start,
             end,

@@ -18,6 +18,7 @@ use super::journal::{JournalDirectory, JournalKeeper};
 use super::node::Node;
 use super::prefault;
 use super::shared_snapshots::SharedSnapshots;
+use super::warm::WarmMemory;
 use crate::config::{Config, SnapshotConfig};
 
 pub mod building;
@@ -82,15 +83,21 @@ impl Keeper {
         mut self,
         node: Arc<Node>,
         hash_seed: u64,
+        memory: Option<&WarmMemory>,
     ) -> Result<Option<JoinHandle<Result<(), String>>>, String> {
         self.hash_seed = hash_seed;
-        let loaded = self.load(&node, hash_seed)?;
-        if !node.is_stopping() {
-            self.replay(&node, hash_seed, loaded)?;
+        if memory.is_some_and(WarmMemory::is_inherited) {
+            self.continue_journal(&node)?;
+        } else {
+            let loaded = self.load(&node, hash_seed)?;
+            if !node.is_stopping() {
+                self.replay(&node, hash_seed, loaded)?;
+            }
         }
         if node.is_stopping() {
             return Ok(None);
         }
+        memory.into_iter().for_each(WarmMemory::seal);
         let (waiting, all_serve) = mpsc::channel();
         self.order_all(&node, || Order::Serve(waiting.clone()));
         drop(waiting);

@@ -37,6 +37,7 @@ use ringlane_engine::cluster::NoPeers;
 
 mod idling;
 mod journaling;
+mod lasting;
 mod saving;
 
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
@@ -380,6 +381,7 @@ impl Worker {
         self.core.note_outcomes();
         self.core.answer_reloads();
         self.core.answer_saves();
+        self.follow_memory();
         self.publish_changes();
         self.core.close_stalled();
         let core = &mut self.core;

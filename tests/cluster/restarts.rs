@@ -1,7 +1,9 @@
 //! Nodes that are restarted with their snapshots: one, one after the other, and all.
 
+use std::fs::DirBuilder;
 use std::net::Ipv4Addr;
 use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use crate::THREE_COPIES;
@@ -19,10 +21,14 @@ impl Disks {
         Self(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name))
     }
 
+    fn in_memory(name: &str) -> Self {
+        Self(format!("/dev/shm/ringlane-test-{}-{name}", std::process::id()).into())
+    }
+
     /// A node that is not started yet, with its own directory after each of `flags` that ends in `-dir`.
     fn node(&self, id: &str, ip: Ipv4Addr, join: &[Ipv4Addr], flags: &[&str]) -> Node {
         let (directory, mut all) = (self.0.join(id), vec!["-m", "64", "-t", "1"]);
-        std::fs::create_dir_all(&directory).expect("it is ours");
+        DirBuilder::new().recursive(true).mode(0o700).create(&directory).expect("it is ours");
         for flag in flags {
             all.push(flag);
             all.extend(directory.to_str().filter(|_| flag.ends_with("-dir")));
@@ -192,4 +198,18 @@ fn a_cluster_that_is_stopped_node_by_node_waits_for_its_data_and_has_it_all() {
     (3..5).for_each(|at| _ = cluster.nodes[at].start());
     expect_changed(&cluster);
     assert_eq!(cluster.nodes[1].client().ask("mg chosen c"), "HD c77");
+}
+
+#[test]
+fn nodes_that_are_killed_return_with_their_memory_and_no_deleted_key() {
+    let memory = Disks::in_memory("killed");
+    let Some(mut cluster) = memory.cluster(3, &strict(&["--memory-dir"])) else { return };
+    stop(&mut cluster, 2);
+    change(&cluster.nodes[0]);
+    // Only their tombstones tell the third one what is deleted.
+    cluster.nodes[0].kill();
+    cluster.nodes[1].kill();
+    cluster.nodes.iter_mut().for_each(|node| _ = node.start());
+    expect_changed(&cluster);
+    wait_until_said(&cluster.nodes[2], "took over");
 }

@@ -69,6 +69,7 @@ fn fill(
         let id = memory.allocate(BLOCK_BYTES.max(content.len())).ok_or(NoMemory)?;
         memory.bytes_mut(id)[..content.len()].copy_from_slice(content);
         sequence.blocks_mut().push(Block { id, count, bytes, order });
+        sequence.label(sequence.blocks().last(), memory);
         *copy = rest;
     }
     Ok(())

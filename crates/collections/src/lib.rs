@@ -16,6 +16,7 @@ use ringlane_types::data::DataWriter;
 mod blocks;
 mod copying;
 mod hashes;
+mod labels;
 mod layout;
 mod limits;
 mod lists;
@@ -37,7 +38,7 @@ mod testing;
 mod tests;
 
 use layout::Layout;
-pub use memory::{BlockId, Memory};
+pub use memory::{BlockId, BlockLabel, Memory};
 use progress::PAUSED;
 pub use progress::{Pace, SliceProgress};
 use run::Run;
@@ -58,7 +59,7 @@ pub struct Collection {
 /// What a command may use besides the collection.
 #[derive(Clone, Copy, Debug)]
 pub struct CollectionContext {
-    /// By which elements are hashed: the same as long as the process lives, and unknown to clients.
+    /// By which elements are hashed: the same as long as its memory lives, and unknown to clients.
     pub seed: u64,
     /// A number that nobody can foresee.
     pub random: u64,

@@ -99,6 +99,10 @@ impl Sequence {
         if self.is_packed() { self.packed.len() } else { self.blocks.bytes() }
     }
 
+    pub(crate) fn layout(&self) -> Layout {
+        self.layout
+    }
+
     pub(crate) fn blocks(&self) -> &Blocks {
         &self.blocks
     }
@@ -301,6 +305,7 @@ impl Sequence {
         let order = if bytes.is_empty() { 0 } else { self.layout.order(bytes) };
         let (count, bytes) = (self.packed_count as u32, bytes.len() as u32);
         self.blocks.begin(Block { id, count, bytes, order });
+        self.label(Place::default(), memory);
         (self.packed, self.packed_count) = (Vec::new(), 0);
         Ok(())
     }
@@ -326,6 +331,7 @@ impl Sequence {
         }
         self.splice(cursor, 0, element, memory);
         self.blocks.update(cursor.place, |block| block.count += 1);
+        self.label(cursor.place, memory);
         Ok(())
     }
 
@@ -353,6 +359,7 @@ impl Sequence {
         let at = self.blocks.get(place).bytes as usize;
         self.splice(Cursor { place, at }, 0, element, memory);
         self.blocks.update(place, |block| block.count += 1);
+        self.label(place, memory);
         Ok(())
     }
 
@@ -396,6 +403,7 @@ impl Sequence {
         let more = element.len().saturating_sub(bytes);
         if self.has_room(cursor.place, more, memory) {
             self.splice(cursor, bytes, element, memory);
+            self.label(cursor.place, memory);
             return Ok(());
         }
         let name = text(element);
@@ -490,6 +498,7 @@ impl Sequence {
         }
         self.splice(cursor, bytes, b"", memory);
         self.blocks.update(cursor.place, |block| block.count -= count as u32);
+        self.label(cursor.place, memory);
         let block = *self.blocks.get(cursor.place);
         if block.count == 0 {
             // Its hashes belong to the block before it, or else to the next one.
@@ -499,7 +508,7 @@ impl Sequence {
             {
                 self.blocks.update(next, |next| next.order = block.order);
             }
-            memory.free(self.blocks.remove(cursor.place).id);
+            self.free_block(cursor.place, memory);
             if self.blocks.is_empty() {
                 self.become_empty();
             }

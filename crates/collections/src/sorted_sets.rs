@@ -111,7 +111,9 @@ impl<M: Memory> Run<'_, '_, M> {
             all.push(named);
             true
         });
-        let mut outcome = Ok(());
+        // A packed list would be on the heap, which no label leads to.
+        let mut outcome =
+            if self.memory.wants_labels() { scores.spread(self.memory) } else { Ok(()) };
         for named in &all {
             outcome =
                 outcome.and_then(|()| scores.insert_hashed(named, self.context.seed, self.memory));

@@ -15,6 +15,13 @@ impl Engine {
         self.provenance_as_of(Instant::from_millis(u64::MAX), self.shard.tombstone_horizon())
     }
 
+    /// Puts that beside the records, if their memory outlives the process.
+    pub fn keep_provenance(&mut self) {
+        if self.shard.is_lasting() {
+            self.shard.keep_provenance(&self.provenance());
+        }
+    }
+
     /// The same for a copy that is current until `until` at most, and lacks tombstones before `horizon`.
     pub(crate) fn provenance_as_of(&self, until: Instant, horizon: Instant) -> Vec<u8> {
         let mut bytes = Vec::new();

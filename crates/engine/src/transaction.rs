@@ -45,6 +45,7 @@ mod clustered;
 pub(crate) mod execution;
 mod flush;
 mod journaling;
+mod lasting;
 mod locking;
 pub(crate) mod locks;
 mod lone;
@@ -409,7 +410,7 @@ impl Engine {
         }
         // These have locks that others wait for.
         while let Some(mut transaction) = self.transactions.performing.pop_front() {
-            match self.advance_in_journal(&mut transaction, now, budget) {
+            match self.advance_as_change(&mut transaction, now, budget) {
                 Ok(core) => pass_on(core, transaction),
                 Err(_) => {
                     self.transactions.performing.push_front(transaction);
@@ -426,7 +427,7 @@ impl Engine {
                 self.transactions.locking.push_front(transaction);
                 return true;
             }
-            match self.advance_in_journal(&mut transaction, now, budget) {
+            match self.advance_as_change(&mut transaction, now, budget) {
                 Ok(core) => pass_on(core, transaction),
                 Err(pause) => {
                     let queue = match transaction.phase {

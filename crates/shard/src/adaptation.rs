@@ -112,12 +112,18 @@ impl Shard {
             self.frequency_mask = self.policy.frequency_mask();
             self.reads_until_learned = self.policy.reads_until_learned();
             self.size_reserve();
-            let adopting = (self.frequency_mask != 0).then_some((0, 0));
-            self.adaptation.get_or_insert_default().adopting = adopting;
+            self.adopt_items();
+            self.changing(Self::begin_rearrangement);
         }
         if let Policy::Lfu(policy) = &mut self.policy {
             policy.configure(lfu);
         }
+    }
+
+    /// Has all items get the marks of the present policy.
+    pub(super) fn adopt_items(&mut self) {
+        let adopting = (self.frequency_mask != 0).then_some((0, 0));
+        self.adaptation.get_or_insert_default().adopting = adopting;
     }
 
     pub(super) fn size_reserve(&mut self) {
@@ -164,10 +170,11 @@ impl Shard {
         left.adopting = left.adopting.and_then(|from| self.adopt(from, steps));
         let mut more = left.adopting.is_some();
         if left.vacating.is_some() {
-            more |= self.shrink_index(steps) || self.vacate(&mut left.vacating, now);
+            more |= self.changing(|shard| shard.shrink_index(steps))
+                || self.vacate(&mut left.vacating, now);
         }
         let has_excess = self.policy.evicts() && self.index.len() > self.items_max;
-        more |= has_excess && self.evict_excess(now, budget);
+        more |= has_excess && self.changing(|shard| shard.evict_excess(now, budget));
         if more || has_excess || left.vacating.is_some() {
             self.adaptation = Some(left);
         }

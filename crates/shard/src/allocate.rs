@@ -127,7 +127,9 @@ impl Shard {
         for span in &spans {
             item::write_piece(self.slab.memory_mut(), piece_at(span), head);
         }
-        Some((head, self.chains.insert(Chain { spans, collection: None }) as u32))
+        let chain = self.chains.insert(Chain { spans, collection: None }) as u32;
+        self.label_pieces(chain);
+        Some((head, chain))
     }
 
     /// Allocates and holds pieces until `bytes` bytes fit. False without memory.
@@ -351,6 +353,7 @@ impl Shard {
 
     /// Adds a bucket to the index, which has a page for it.
     pub(super) fn split_bucket(&mut self) {
+        debug_assert!(self.may_change());
         let secret = &*self.hash_secret;
         self.index.split(
             self.slab.memory_mut(),

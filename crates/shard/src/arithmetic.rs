@@ -14,6 +14,7 @@ impl Shard {
         arithmetic: &Arithmetic,
         now: Instant,
     ) -> Response<'_> {
+        self.begin_change();
         if !self.make_index_room(request.hash, now) {
             return Response::OutOfMemory;
         }
@@ -74,6 +75,7 @@ impl Shard {
         if gone.is_some() {
             self.send_to_limbo(request.hash, &at, now);
         }
+        self.end_change();
         Response::Number(Number {
             value: number,
             key: at.key(self.slab.memory()),
@@ -152,6 +154,7 @@ impl Shard {
             self.send_to_limbo(request.hash, &head, now);
             stored = deadline;
         }
+        self.end_change();
         Response::Number(Number {
             value,
             key: head.key(self.slab.memory()),

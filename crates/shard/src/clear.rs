@@ -23,6 +23,7 @@ impl Shard {
             self.guard == ItemRef(0) && self.deferred_free.is_none(),
             "nothing is being worked on"
         );
+        self.begin_rearrangement();
         self.free_removed(&mut { u32::MAX });
         if let Some(drain) = self.drain.take()
             && self.slab.page(drain.page).draining

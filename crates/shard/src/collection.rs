@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use super::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
 use super::removal::RemovalReason;
 use super::{Chain, Entry, PIECE_HEADER_BYTES, Shard};
-use ringlane_collections::{BlockId, Collection, CollectionContext, Memory, Pace, run};
+use ringlane_collections::{BlockId, BlockLabel, Collection, CollectionContext, Memory, Pace, run};
 use ringlane_types::ValueType;
 use ringlane_types::call::Call;
 use ringlane_types::command::Access;
@@ -157,6 +157,14 @@ impl Memory for Chunks<'_> {
         let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
         &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]
     }
+
+    fn wants_labels(&self) -> bool {
+        self.shard.is_lasting()
+    }
+
+    fn label(&mut self, block: BlockId, label: BlockLabel) {
+        self.shard.label(ItemRef(block.0), label);
+    }
 }
 
 impl Shard {
@@ -208,6 +216,7 @@ impl Shard {
             self.mute_request();
         }
         self.drain_inline(now);
+        self.end_change();
         if !is_kept {
             return Response::OutOfMemory;
         }

@@ -48,6 +48,7 @@ impl Shard {
         {
             self.slab.free(piece_at(&edge));
         }
+        self.label_pieces(chain);
         true
     }
 

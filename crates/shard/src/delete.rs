@@ -12,7 +12,7 @@ impl Shard {
         request: &Request<'_>,
         delete: &Delete,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         // Emptying stores an item: allocate first, since that may evict the one found.
         let has_room = delete.empty.is_none() || self.make_index_room(request.hash, now);
         let Ok((entry, head)) = self.find_settled(request, now) else {
@@ -51,7 +51,7 @@ impl Shard {
         entry: Entry,
         head: &Head,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         let mut item = head.item;
         match delete.deadline {
             Some(deadline) if deadline.is_past(now) => {
@@ -77,7 +77,7 @@ impl Shard {
         flags: u32,
         (entry, head): (Entry, Head),
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         let deadline = delete.deadline.unwrap_or(Deadline::NEVER);
         if deadline.is_past(now) {
             self.remove_or_bury(request, Some((entry, head)), now);

@@ -112,6 +112,23 @@ impl Flush {
         head.epoch() == self.epoch && head.version >= self.floor
     }
 
+    /// What cannot be told from the items.
+    pub(super) fn roots(&self) -> impl Iterator<Item = u64> {
+        let gone = self.condemned.into_iter().zip(self.suspect);
+        let gone = gone.map(|(condemned, suspect)| u64::from(condemned) << 16 | u64::from(suspect));
+        [self.epoch.into(), self.floor].into_iter().chain(gone).chain(self.upto)
+    }
+
+    /// Takes the words of [`Flush::roots`]. The sweep begins anew.
+    pub(super) fn take_roots(&mut self, mut words: impl Iterator<Item = u64>) -> Option<()> {
+        self.epoch = words.next().filter(|epoch| *epoch < EPOCHS as u64)? as u8;
+        (self.floor, self.sweeps) = (words.next()?, true);
+        for (condemned, suspect) in self.condemned.iter_mut().zip(&mut self.suspect) {
+            (*condemned, *suspect) = words.next().map(|word| ((word >> 16) as u16, word as u16))?;
+        }
+        self.upto.iter_mut().try_for_each(|upto| words.next().map(|word| *upto = word))
+    }
+
     /// Resets the state of an emptied shard.
     pub(super) fn forget_all(&mut self) {
         *self = Self { is_versioned: self.is_versioned, upto: self.upto, ..Self::new() };
@@ -177,6 +194,7 @@ impl Shard {
     /// Starts a new epoch. Items of past ones in `databases` are dead, or with `condemns` false those
     /// with a flushed version.
     pub(super) fn start_flush(&mut self, databases: Databases, condemns: bool) {
+        self.begin_rearrangement();
         let flush = &mut self.flush;
         if flush.live(databases) == 0 && !(condemns && flush.is_versioned) {
             if flush.floor > 0 {
@@ -212,6 +230,7 @@ impl Shard {
 
     /// Makes all epochs except the unused `epoch` past ones.
     fn begin_epoch(&mut self, epoch: u8, databases: Databases, condemns: bool) {
+        self.begin_rearrangement();
         let flush = &mut self.flush;
         flush.floor = 0;
         let past = if condemns { &mut flush.condemned } else { &mut flush.suspect };
@@ -263,7 +282,7 @@ impl Shard {
             // Pinned items too: nothing else would ever find them.
             let head = Head::read(self.slab.memory(), chunk);
             if self.flush.is_flushed(&head, self.slab.memory()) {
-                self.remove(&head, RemovalReason::Flushed);
+                self.changing(|shard| shard.remove(&head, RemovalReason::Flushed));
             } else {
                 self.migrate_epoch(&head);
             }

@@ -31,6 +31,9 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
+        if self.is_lasting() && call.function.access() != Access::Read {
+            self.begin_change();
+        }
         if call.function.value_type() != ValueType::String {
             return self.call_collection(request, call, now);
         }
@@ -91,6 +94,7 @@ impl Shard {
         self.scratch.value.shrink_to(SCRATCH_BYTES_KEPT);
         self.scratch.answer.shrink_to(SCRATCH_BYTES_KEPT);
         self.drain_inline(now);
+        self.end_change();
         if !fits {
             return Response::OutOfMemory;
         }

@@ -151,6 +151,7 @@ impl Shard {
             leave_out_value(get, &mut response);
             return response;
         }
+        self.begin_change();
         let deadline_before = self.deadline_of(head);
         let mut deadline = deadline_before;
         let mut at = *head;
@@ -184,6 +185,7 @@ impl Shard {
         if gone {
             self.send_to_limbo(request.hash, &at, now);
         }
+        self.end_change();
         let mut hit = self.hit(&at, now);
         hit.deadline = deadline;
         hit.deadline_before = deadline_before;
@@ -254,6 +256,7 @@ impl Shard {
         no_use: bool,
         now: Instant,
     ) -> Option<Head> {
+        self.begin_change();
         if !self.fits(request.key.len(), 0, 0) || !self.make_index_room(request.hash, now) {
             return None;
         }

@@ -68,7 +68,7 @@ impl Shard {
                 && self.find_any(request.key, request.hash).is_some();
         }
         if hiding.written.insert(request.hash) {
-            self.drop_record(request.key, request.hash);
+            self.changing(|shard| shard.drop_record(request.key, request.hash));
         }
         false
     }

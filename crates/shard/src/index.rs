@@ -28,6 +28,7 @@ use super::item::{read_u32, write_u32};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
 
+mod resuming;
 mod shrinking;
 
 use shrinking::Shrinking;

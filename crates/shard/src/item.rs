@@ -42,6 +42,10 @@ use ringlane_types::key::{Database, Key, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::request::{ItemRef, Marks};
 use ringlane_types::time::Instant;
 
+mod label;
+
+pub(super) use label::{label, write_label};
+
 /// Bytes of the part every item has.
 pub(super) const HEADER_BYTES: usize = 16;
 /// Bytes of the TTL block.
@@ -199,6 +203,11 @@ impl Head {
     #[inline(always)]
     pub(super) const fn is_item(&self) -> bool {
         self.key_len < KEY_FREE
+    }
+
+    /// Whether it is an item whose key has a length.
+    pub(super) const fn is_possible(&self) -> bool {
+        self.is_item() && (self.key_len != KEY_LONG || self.has(EXTENDED))
     }
 
     #[inline(always)]

@@ -37,10 +37,13 @@ mod index;
 mod invariants;
 mod item;
 mod journal;
+mod lasting;
+mod ledger;
 mod loading;
 mod pages;
 mod prefetch;
 mod record;
+mod region;
 mod removal;
 mod replaying;
 mod saved_records;
@@ -60,9 +63,13 @@ pub use changes::{Cause, ShardChange};
 pub use collection::LongCall;
 pub use config::{Eviction, LfuConfig, ShardConfig};
 pub use evicted::EvictedItem;
+pub use lasting::{
+    DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, Remains, memory_layout,
+};
 pub use loading::LoadOutcome;
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};
+pub use region::Region;
 pub use saving::{CollectionState, RemovalsLost};
 pub use sizes::{SizedItem, Usage, UsageByType};
 pub use staged_allocation::Staging;
@@ -205,6 +212,8 @@ pub struct Shard {
     eviction: Eviction,
     /// What is left to do since settings have changed.
     adaptation: Option<Box<Adaptation>>,
+    /// The walk that checks a memory which another process has left.
+    verifying: Option<lasting::Verifying>,
 }
 
 impl Shard {
@@ -272,6 +281,7 @@ impl Shard {
             items_max: u64::MAX,
             eviction: config.eviction,
             adaptation: None,
+            verifying: None,
             slab,
         };
         shard.size_reserve();
@@ -289,7 +299,7 @@ impl Shard {
     #[inline]
     pub fn execute(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
         if self.has_work && self.prepare(request, now) {
-            return self.turn_away(request, now);
+            return self.execute_apart(request, now);
         }
         match &request.operation {
             Operation::Get(get) => self.get(request, get, now),
@@ -337,18 +347,22 @@ impl Shard {
         self.class_counters.iter_mut().for_each(ClassCounters::reset);
     }
 
-    /// Does the work that must precede `request`. True if it must not find its item.
+    /// Does the work that must precede `request`. True if it is left to [`Shard::execute_apart`].
     #[cold]
     #[inline(never)]
     fn prepare(&mut self, request: &Request<'_>, now: Instant) -> bool {
+        self.end_change();
         self.run_deferred_free();
         if self.conceals(request) || self.is_unlogged(request) {
             return true;
         }
         self.note_request(request, now);
         // While changes are followed, each request may have some.
-        self.has_work = self.feed.is_some() || self.hiding.is_some() || self.journal.is_some();
-        false
+        self.has_work = self.feed.is_some()
+            || self.hiding.is_some()
+            || self.journal.is_some()
+            || self.is_lasting();
+        self.is_lasting() && matches!(request.operation, Operation::Store(_) | Operation::Delete(_))
     }
 
     /// Frees the item that the last answer may have referred to.
@@ -432,8 +446,10 @@ impl Shard {
             // It hides older records until the wheel turns it into a tombstone.
             return Absent::Expired;
         }
-        self.index.remove(self.slab.memory_mut(), hash, entry);
-        self.release(head, reason);
+        self.changing(|shard| {
+            shard.index.remove(shard.slab.memory_mut(), hash, entry);
+            shard.release(head, reason);
+        });
         if reason == RemovalReason::Flushed { Absent::Flushed } else { Absent::Expired }
     }
 

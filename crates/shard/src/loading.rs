@@ -75,6 +75,7 @@ impl Shard {
         now: Instant,
     ) -> LoadOutcome {
         let key = record.key.bytes;
+        self.begin_change();
         let request = Request { key, hash, operation: Operation::Get(Get::default()) };
         let Some(saved) = &record.item else {
             self.remove_record(key, hash);
@@ -196,6 +197,7 @@ impl Shard {
             Response::Data(data) => data.0.starts_with(b":"),
             _ => false,
         };
+        self.begin_change();
         self.find_any(request.key, request.hash).filter(|_| is_added).map(|(_, head)| head)
     }
 }

@@ -66,19 +66,31 @@ impl Shard {
     /// Does some background work, touching about `budget` items at most. Returns whether more could
     /// be done now.
     pub fn maintain(&mut self, now: Instant, budget: u32) -> bool {
+        let has_more = self.work_off(now, budget);
+        if !self.is_lasting() {
+            return has_more;
+        }
+        self.end_turn(now);
+        self.verify() || has_more
+    }
+
+    #[inline]
+    fn work_off(&mut self, now: Instant, budget: u32) -> bool {
         self.run_deferred_free();
         self.settle_changes();
         let mut budget = budget.max(1);
         while let Some(item) = self.wheel.next_expired(self.slab.memory_mut(), now, &mut budget) {
             let head = Head::read(self.slab.memory(), item);
-            self.remove_expired(&head, now);
+            self.changing(|shard| shard.remove_expired(&head, now));
         }
         self.expire_tombstones(now, &mut budget);
         self.sweep_tokens(budget.min(16) as usize);
         if budget == 0 {
             return true;
         }
-        self.split_buckets(budget.min(8));
+        if self.index.wants_split() {
+            self.changing(|shard| shard.split_buckets(budget.min(8)));
+        }
         let mut adapting = self.adaptation.is_some() && self.adapt(now, &mut budget);
         if self.drain.is_none() {
             self.plan_drain(now);
@@ -287,7 +299,7 @@ impl Shard {
             let chunk = self.slab.chunk(drain.page, drain.chunk);
             drain.chunk += 1;
             self.drain = Some(drain);
-            self.clear_chunk(chunk, drain.evict_age, now);
+            self.changing(|shard| shard.clear_chunk(chunk, drain.evict_age, now));
         }
     }
 
@@ -348,12 +360,14 @@ impl Shard {
                 collection.relocate(BlockId(from.0), BlockId(to.0));
                 self.preserve_block(head.item, BlockId(from.0), false);
                 self.preserve_block(head.item, BlockId(to.0), true);
+                self.label_moved(chain, to);
                 self.slab.free(from);
                 return;
             }
             let span = spans.iter_mut().find(|span| piece_at(span) == from);
             span.expect("the chain lists its pieces").offset =
                 (item::offset(to) + super::PIECE_HEADER_BYTES) as u64;
+            self.label_pieces(chain);
         }
         self.slab.free(from);
     }

@@ -126,6 +126,17 @@ impl Shard {
         item: Option<&LiveRecord<'_>>,
         now: Instant,
     ) -> Result<(), PutRecordError> {
+        self.changing(|shard| shard.replace_record((key, hash), version, item, now))
+    }
+
+    #[inline]
+    fn replace_record(
+        &mut self,
+        (key, hash): (&[u8], KeyHash),
+        version: u64,
+        item: Option<&LiveRecord<'_>>,
+        now: Instant,
+    ) -> Result<(), PutRecordError> {
         self.run_deferred_free();
         self.note_replica(key, hash, now);
         let Some(item) = item.filter(|item| !item.deadline.is_past(now)) else {
@@ -167,7 +178,7 @@ impl Shard {
     /// Removes whatever is stored under a key, without a tombstone.
     pub fn remove_record(&mut self, key: &[u8], hash: KeyHash) {
         self.note_dropped(key, hash);
-        self.drop_record(key, hash);
+        self.changing(|shard| shard.drop_record(key, hash));
     }
 
     pub(super) fn drop_record(&mut self, key: &[u8], hash: KeyHash) {
@@ -175,6 +186,11 @@ impl Shard {
             self.index.remove(self.slab.memory_mut(), hash, entry);
             self.release(&head, RemovalReason::Removed);
         } else if let Some(tombstones) = &mut self.tombstones {
+            if let Some(ledger) = &mut self.slab.ledger
+                && tombstones.table.get(hash).is_some()
+            {
+                ledger.note_tombstone(Key { database: hash.database(), bytes: key }, None);
+            }
             tombstones.table.remove(hash);
         }
     }
@@ -208,6 +224,7 @@ impl Shard {
         self.flush.forget_versions();
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.table.clear();
+            self.slab.ledger.iter_mut().for_each(|ledger| ledger.clear_records());
         }
     }
 

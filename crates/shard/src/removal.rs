@@ -42,6 +42,7 @@ impl Shard {
 
     /// Removes an item that has left the index from the wheel and the accounting; its memory stays.
     pub(super) fn detach(&mut self, head: &Head, reason: RemovalReason) {
+        debug_assert!(self.may_change());
         if head.has(HAS_TTL) && item::previous(self.slab.memory(), head.item) != 0 {
             self.wheel.unlink(self.slab.memory_mut(), head.item);
         }

@@ -38,6 +38,7 @@ impl Shard {
         let (feed, mut left_out) = (self.feed.take(), 0);
         for change in JournalRecords::new(batch) {
             self.run_deferred_free();
+            self.begin_change();
             let outcome = self.replay(&change.expect("the replay has written it"), now);
             left_out += u64::from(outcome == LoadOutcome::NoRoom);
         }
@@ -177,7 +178,7 @@ impl Shard {
         if self.deadline_of(head) == deadline {
             return true;
         }
-        let head = self.set_deadline(request.hash, head, deadline, now);
+        let head = self.changing(|shard| shard.set_deadline(request.hash, head, deadline, now));
         self.deadline_of(&head) <= deadline
     }
 

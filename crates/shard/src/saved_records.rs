@@ -81,6 +81,7 @@ impl Shard {
     pub(super) fn forget_records(&mut self) {
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.table.clear();
+            self.slab.ledger.iter_mut().for_each(|ledger| ledger.clear_records());
             self.flush.forget_versions();
             self.take_unloaded_tombstones();
         }

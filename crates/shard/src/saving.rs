@@ -278,6 +278,29 @@ impl Shard {
         Some(Part::String { item: head.item, at })
     }
 
+    /// Shows all records of an item at once, each in `buffer`.
+    pub(super) fn show_records(
+        &self,
+        head: &Head,
+        now: Instant,
+        buffer: &mut Vec<u8>,
+        mut show: impl FnMut(SavedRecord<'_>),
+    ) {
+        let (memory, summary) = (self.slab.memory(), &mut CoreSummary::default());
+        let chain = head.chain(memory).filter(|_| self.type_of(head) != ValueType::String);
+        let (mut frozen, mut next) = (chain.map(|chain| self.freeze(head, chain, now)), Some(0));
+        while let Some(from) = next {
+            buffer.clear();
+            next = match &mut frozen {
+                Some(frozen) => {
+                    self.put_frozen((frozen, head.full_key(memory)), summary, buffer).then_some(0)
+                }
+                None => self.put_part(summary, head, from, buffer, now),
+            };
+            SavedRecords::new(buffer).flatten().for_each(&mut show);
+        }
+    }
+
     /// What the first record of an item says.
     fn saved_item(&self, head: &Head, now: Instant) -> SavedItem {
         SavedItem {
@@ -336,7 +359,7 @@ impl Shard {
         self.is_alive(&head, now).then_some(head)
     }
 
-    fn is_alive(&self, head: &Head, now: Instant) -> bool {
+    pub(super) fn is_alive(&self, head: &Head, now: Instant) -> bool {
         !self.flush.is_flushed(head, self.slab.memory()) && !self.deadline_of(head).is_past(now)
     }
 }

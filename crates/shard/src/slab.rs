@@ -11,9 +11,14 @@
 
 use super::classes::ClassTable;
 use super::item::{self, item_at, offset};
+use super::ledger::Ledger;
+use super::region::Region;
 use ringlane_types::request::ItemRef;
 
 mod limit;
+mod resuming;
+
+pub(super) use resuming::PageUse;
 
 /// `Page::class` of a free page.
 pub(super) const CLASS_FREE: u8 = 255;
@@ -68,7 +73,9 @@ pub(super) struct Class {
 
 /// The memory of one shard.
 pub(super) struct Slab {
-    memory: Box<[u8]>,
+    memory: Region,
+    /// If the memory outlives the process.
+    pub(super) ledger: Option<Box<Ledger>>,
     /// Offset of page 0, so that pages begin on a cache line; below [`LINE_BYTES`].
     base: usize,
     page_shift: u32,
@@ -115,12 +122,12 @@ impl Slab {
             })
             .collect();
         // `vec!` of zeros requests zeroed memory from the allocator and writes nothing.
-        let room_pages = page_count.max((room_bytes / page_bytes as u64) as usize);
-        let memory = vec![0; room_pages * page_bytes as usize + LINE_BYTES].into_boxed_slice();
+        let memory = Region::from(vec![0; Self::extent(memory_bytes, room_bytes).1]);
         let base = memory.as_ptr().align_offset(LINE_BYTES);
         assert!(base < LINE_BYTES && base.is_multiple_of(8), "the allocator aligns to 8 bytes");
         Self {
             memory,
+            ledger: None,
             base,
             page_shift: page_bytes.trailing_zeros(),
             page_class: vec![CLASS_FREE; page_count],
@@ -379,6 +386,7 @@ impl Slab {
         self.pages_in_use += 1;
         self.page_class[number as usize] = class;
         self.pages[number as usize] = UNUSED_PAGE;
+        self.note_owner(number);
         Some(number)
     }
 
@@ -400,6 +408,7 @@ impl Slab {
         self.page_class[number as usize] = CLASS_FREE;
         self.pages[number as usize] = UNUSED_PAGE;
         self.pages_in_use -= 1;
+        self.note_owner(number);
         self.spare = self.spare_max.min(self.spare + 1);
         let list = if number < self.pages_max { &mut self.free_pages } else { &mut self.surplus };
         list.push(number);

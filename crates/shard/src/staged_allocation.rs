@@ -71,6 +71,15 @@ impl Shard {
         budget: u32,
         now: Instant,
     ) -> Result<Option<Staged>, StageRefusal> {
+        self.changing(|shard| shard.allocate_slice(staging, budget, now))
+    }
+
+    fn allocate_slice(
+        &mut self,
+        staging: &mut Staging,
+        budget: u32,
+        now: Instant,
+    ) -> Result<Option<Staged>, StageRefusal> {
         self.run_deferred_free();
         self.settle_changes();
         let mut slice = Slice { begun_at: self.work, budget: budget.max(1), steps: 0 };
@@ -175,6 +184,7 @@ impl Shard {
             self.chains[chain as usize].spans.push(Span { offset, bytes: bytes as u32 });
             left -= bytes;
         }
+        self.label_pieces(chain);
         Ok(true)
     }
 

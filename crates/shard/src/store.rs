@@ -53,7 +53,7 @@ impl Shard {
         request: &Request<'_>,
         store: &Store<'_>,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         match store.value {
             Body::Bytes(bytes) => self.store_content(request, store, Content::Bytes(bytes), now),
             Body::Staged(staged) => self.store_staged(request, store, staged, now),
@@ -73,7 +73,7 @@ impl Shard {
         store: &Store<'_>,
         staged: Staged,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         self.store_content(request, store, Content::Staged(staged), now)
     }
 
@@ -84,7 +84,7 @@ impl Shard {
         store: &Store<'_>,
         content: Content<'_>,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         if !self.fits(request.key.len(), store.flags, content.len() as u64) {
             self.drop_content(content);
             return self.refuse(request, store, false, now);
@@ -108,7 +108,7 @@ impl Shard {
         store: &Store<'_>,
         content: Content<'_>,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         let found = self.find_settled(request, now).ok();
         self.store_over(request, store, content, found, now)
     }
@@ -122,7 +122,7 @@ impl Shard {
         content: Content<'_>,
         found: Option<(Entry, Head)>,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         let decision = if store.mode == StoreMode::Set && store.compare.is_none() {
             Decision::Put { deadline: store.deadline, marks: 0 }
         } else {
@@ -191,6 +191,7 @@ impl Shard {
     ) -> Response<'_> {
         self.conceals(request);
         self.note_request(request, now);
+        self.begin_change();
         match request.operation {
             Operation::Store(store) => {
                 self.refuse(request, &store, refusal == StageRefusal::OutOfMemory, now)
@@ -207,7 +208,7 @@ impl Shard {
         store: &Store<'_>,
         fits: bool,
         now: Instant,
-    ) -> Response<'_> {
+    ) -> Response<'static> {
         if store.refusal_removes
             && let Ok(found) = self.find_settled(request, now)
         {
@@ -439,6 +440,7 @@ impl Shard {
         shape: &Shape,
         deadline: Deadline,
     ) {
+        debug_assert!(self.may_change());
         self.index.insert(self.slab.memory_mut(), request.hash, item);
         if !deadline.is_never() {
             self.wheel.link(self.slab.memory_mut(), item);

@@ -27,6 +27,10 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_owner.is_empty()
+    }
+
     #[inline]
     pub(super) fn get(&self, hash: impl FnOnce() -> KeyHash, version: u64) -> Option<u64> {
         if self.by_owner.is_empty() {
@@ -154,7 +158,7 @@ impl Shard {
         if let Some(head) = self.item_of(owner) {
             self.run_deferred_free();
             self.settle_changes();
-            self.evict(&head, now);
+            self.changing(|shard| shard.evict(&head, now));
         }
     }
 

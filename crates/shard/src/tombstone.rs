@@ -12,6 +12,7 @@ use super::item::{self, Head};
 use super::removal::RemovalReason;
 use super::{Entry, Shard};
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use std::time::Duration;
 mod table;
 
 use table::Table;
-pub(super) use table::Tombstone;
+pub(super) use table::{BYTES_RANGE as TABLE_BYTES_RANGE, Tombstone};
 
 /// The index grows for tombstones too, within the pages that it has: a scan shows them by its buckets.
 const TOMBSTONES_PER_BUCKET: u64 = 16;
@@ -175,7 +176,11 @@ impl Shard {
             self.release(&head, RemovalReason::Removed);
         }
         let tombstones = self.tombstones.as_mut().expect("the shard has records");
-        match tombstones.remains(version, now, now) {
+        let remains = tombstones.remains(version, now, now);
+        if let Some(ledger) = &mut self.slab.ledger {
+            ledger.note_tombstone(Key { database: hash.database(), bytes: key }, remains);
+        }
+        match remains {
             Some(tombstone) => {
                 self.counters.tombstones_dropped +=
                     tombstones.table.insert((key, hash), tombstone, now);
@@ -190,7 +195,8 @@ impl Shard {
     pub(super) fn bury(&mut self, head: &Head, version: u64, received: Instant, now: Instant) {
         let Some(tombstones) = &mut self.tombstones else { return };
         let Some(tombstone) = tombstones.remains(version, received, now) else { return };
-        let memory = self.slab.memory();
+        let (memory, ledger) = self.slab.memory_and_ledger();
+        ledger.into_iter().for_each(|it| it.note_tombstone(head.full_key(memory), Some(tombstone)));
         let key = (head.key(memory), head.hash(memory, &self.hash_secret));
         self.counters.tombstones_dropped += tombstones.table.insert(key, tombstone, now);
     }
@@ -223,7 +229,7 @@ impl Shard {
     fn make_way_for_tombstones(&mut self) {
         let room = u64::from(self.index.bucket_count()) * TOMBSTONES_PER_BUCKET;
         if self.tombstone_count() > room && !self.index.needs_segment() {
-            self.split_bucket();
+            self.changing(Self::split_bucket);
         }
     }
 

@@ -86,6 +86,51 @@ impl TtlWheel {
         deadline::encode(deadline, self.base_millis())
     }
 
+    /// The tick from which the codes of deadlines count.
+    pub(super) fn tick(&self) -> u64 {
+        self.tick
+    }
+
+    /// Has a new wheel begin at the tick of another.
+    pub(super) fn begin_at(&mut self, tick: u64) {
+        self.tick = tick;
+    }
+
+    /// Appends the heads of its lists and its counts.
+    pub(super) fn summarize(&self, summary: &mut Vec<u64>) {
+        summary.extend(self.heads.iter().map(|head| u64::from(*head)).chain(self.by_database));
+    }
+
+    /// Takes the words of [`TtlWheel::summarize`].
+    pub(super) fn resume(&mut self, summary: &mut impl Iterator<Item = u64>) -> Option<()> {
+        for (slot, head) in self.heads.iter_mut().enumerate() {
+            *head = summary.next()?.try_into().ok()?;
+            self.occupied[slot / SLOTS][slot % SLOTS / 64] |= u64::from(*head != 0) << (slot % 64);
+        }
+        for count in &mut self.by_database {
+            *count = summary.next()?;
+            self.linked = self.linked.checked_add(*count)?;
+        }
+        Some(())
+    }
+
+    /// Whether the neighbours of an item lead back to it. Only those that `is_item` are read.
+    pub(super) fn is_linked(
+        &self,
+        memory: &[u8],
+        item: ItemRef,
+        is_item: impl Fn(ItemRef) -> bool,
+    ) -> bool {
+        let (previous, next) = (item::previous(memory, item), item::next(memory, item));
+        let is_reached = match previous {
+            0..FIRST_ITEM => self.heads.get((previous as usize).wrapping_sub(1)) == Some(&item.0),
+            _ => is_item(ItemRef(previous)) && item::next(memory, ItemRef(previous)) == item.0,
+        };
+        is_reached
+            && (next == 0
+                || is_item(ItemRef(next)) && item::previous(memory, ItemRef(next)) == item.0)
+    }
+
     fn base_millis(&self) -> u64 {
         self.tick * TICK_MILLIS
     }

@@ -33,6 +33,7 @@ impl Shard {
         for block in collection.iter().flat_map(|collection| collection.blocks()) {
             item::write_piece(self.slab.memory_mut(), ItemRef(block.0), head);
         }
+        self.label_pieces(chain);
     }
 
     /// The location of an item's value.

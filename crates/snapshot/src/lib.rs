@@ -17,6 +17,7 @@ mod batches;
 #[cfg(test)]
 mod golden_tests;
 mod manifest;
+mod memory;
 mod merging;
 mod record;
 mod selection;
@@ -25,6 +26,10 @@ mod tests;
 
 pub use batches::{BatchReader, BatchWriter, SnapshotCompression};
 pub use manifest::{CoreFile, CoreSummary, SnapshotManifest, SnapshotOrigin};
+pub use memory::{
+    MEMORY_ALIGNMENT, MEMORY_HEADER_BYTES_MAX, MemoryCircumstances, MemoryHeader, MemoryRefusal,
+    MemoryTerms, MemoryUse, RunMark,
+};
 pub use merging::{MergeChoice, RecordPlace};
 pub use record::{SavedItem, SavedRecord, SavedRecords, put_element, saved_elements};
 pub use selection::{LoadSelection, LoadVerdict};

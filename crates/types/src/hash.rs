@@ -6,7 +6,7 @@
 //! as it can by requesting one key. A node with one core never computes it.
 //!
 //! The *secret* hash, [`KeyHash`], reads the key's bytes again under keys that never leave the
-//! process ([`HashSecret`]). It selects the index's bucket and tag, and the slots in the tables of
+//! memory of the node ([`HashSecret`]). It selects the index's bucket and tag, and the slots in the tables of
 //! the eviction policy and the coordinator. It is pair-multiply-shift (Dietzfelbinger 1996; Thorup,
 //! *High speed hashing for integers and strings*), in arithmetic modulo 2^128:
 //!

@@ -125,7 +125,7 @@ impl ClusterDriver {
             replication: config.replication,
             replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
             hint_age: config.hint_age_max,
-            keeps_data: node.config.snapshots.is_some(),
+            keeps_data: node.config.snapshots.is_some() || node.config.warm.is_some(),
             weight: config.weight,
             zone: config.zone.as_str().into(),
             core_count: node.config.core_count(),

@@ -86,6 +86,23 @@ impl Keeper {
         Ok(())
     }
 
+    /// Goes on with the log, if the node has one, behind items that have survived in memory.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start.
+    pub(super) fn continue_journal(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        let Some(directory) = self.journal_directory.take() else { return Ok(()) };
+        let recovery =
+            JournalRecovery::without_replay(&directory).map_err(|it| directory.refusal(&it))?;
+        let newest = directory::generations(&self.config.directory)?.pop();
+        let manifest = newest.and_then(|generation| generation.manifest().ok());
+        let base_bytes = manifest.map_or(0, |manifest| manifest.total(|file| file.bytes));
+        self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
+        // An earlier process may have left some out.
+        self.begin_journals(node, None, true);
+        Ok(())
+    }
+
     /// Has all cores record their changes, before any of them serves.
     fn begin_journals(&self, node: &Node, replay: Option<JournalReplay>, has_left_out: bool) {
         let (_waiting, all_have_begun) = mpsc::channel();

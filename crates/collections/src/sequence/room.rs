@@ -34,7 +34,9 @@ impl Sequence {
             // What grows at an end has full blocks.
             let id = memory.allocate(BLOCK_BYTES.max(more)).ok_or(NoMemory)?;
             let fresh = Block { id, count: 0, bytes: 0, order: block.order };
-            return Ok(Cursor { place: self.blocks.insert(cursor.place, !is_end, fresh), at: 0 });
+            let place = self.blocks.insert(cursor.place, !is_end, fresh);
+            self.label_new(place, memory);
+            return Ok(Cursor { place, at: 0 });
         }
         self.halve(cursor, memory)
     }
@@ -59,9 +61,11 @@ impl Sequence {
         let fresh = memory.allocate(BLOCK_BYTES.max(rest.len())).ok_or(NoMemory)?;
         memory.bytes_mut(fresh)[..rest.len()].copy_from_slice(&rest);
         self.blocks.update(cursor.place, |block| (block.count, block.bytes) = (left, half as u32));
+        self.label(cursor.place, memory);
         let order = self.layout.order(&rest);
         let block = Block { id: fresh, count: count - left, bytes: rest.len() as u32, order };
         let behind = self.blocks.insert(cursor.place, false, block);
+        self.label_new(behind, memory);
         Ok(match cursor.at.checked_sub(half) {
             Some(at) if at > 0 => Cursor { place: behind, at },
             _ => Cursor {
@@ -111,7 +115,9 @@ impl Sequence {
         self.blocks
             .update(place, |block| (block.count, block.bytes) = (stay, staying.len() as u32));
         let block = Block { id, count: go, bytes: going.len() as u32, order: border };
-        self.blocks.insert(place, false, block);
+        self.label(place, memory);
+        let behind = self.blocks.insert(place, false, block);
+        self.label(behind, memory);
         Ok(())
     }
 
@@ -133,6 +139,7 @@ impl Sequence {
         memory.bytes_mut(id)[..all.len()].copy_from_slice(&all);
         memory.free(block.id);
         self.blocks.update(place, |block| block.id = id);
+        self.label_new(place, memory);
     }
 
     /// Joins a nearly empty block with a neighbour that has room, or gives up memory that it does not need.
@@ -145,10 +152,11 @@ impl Sequence {
             if end <= BLOCK_BYTES * 3 / 4 && end <= memory.bytes(into.id).len() {
                 let moved = memory.bytes(from.id)[..from.bytes as usize].to_vec();
                 memory.bytes_mut(into.id)[start..end].copy_from_slice(&moved);
-                memory.free(self.blocks.remove(right).id);
+                self.free_block(right, memory);
                 self.blocks.update(left, |block| {
                     (block.count, block.bytes) = (block.count + from.count, end as u32);
                 });
+                self.label(left, memory);
                 return;
             }
         }

@@ -52,6 +52,7 @@ impl Engine {
     pub fn forget_loaded(&mut self) {
         self.shard.forget_loaded();
         self.transactions.noted_flushes.clear();
+        self.keep_notes();
     }
 
     /// Notes the delayed flushes of a snapshot that were not due at `chosen`, when its records were chosen.
@@ -63,5 +64,6 @@ impl Engine {
                     .insert(database, Instant::from_millis(due.as_millis()));
             }
         }
+        self.keep_notes();
     }
 }

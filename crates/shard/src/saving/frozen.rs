@@ -60,8 +60,9 @@ impl Shard {
             {
                 frozen.settled.insert(block.0);
                 let copy = frozen.copies.remove(&block.0);
+                let start = item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES;
                 let elements =
-                    &copy.as_deref().unwrap_or_else(|| self.block(block))[..bytes as usize];
+                    &copy.as_deref().unwrap_or(&self.slab.memory()[start..])[..bytes as usize];
                 Collection::show_block(saved.value_type, elements, |it| put_element(it, out));
             }
             frozen.blocks.len() == 0

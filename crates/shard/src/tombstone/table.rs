@@ -9,7 +9,7 @@ use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::time::Instant;
 
 /// The least and the most memory of one table.
-pub(super) const BYTES_RANGE: (u64, u64) = (256 << 10, 256 << 20);
+pub(crate) const BYTES_RANGE: (u64, u64) = (256 << 10, 256 << 20);
 /// The end of a chain.
 const NONE: u32 = u32::MAX;
 /// The version of a slot whose key has been stored again.
@@ -126,6 +126,11 @@ impl Table {
         self.expired_bytes <= self.keys.len() / 5
     }
 
+    /// Notes that some up to this version have not been loaded.
+    pub(crate) fn note_lost(&mut self, version: u64) {
+        self.keyless_version = self.keyless_version.max(version);
+    }
+
     pub(crate) fn get(&self, hash: KeyHash) -> Option<Tombstone> {
         self.slots[self.find(hash)?].tombstone()
     }
@@ -140,7 +145,7 @@ impl Table {
 
     /// Adds a tombstone, or replaces that of the key. Returns how many others have lost their key before their
     /// time, if not their slot.
-    pub(super) fn insert(
+    pub(crate) fn insert(
         &mut self,
         (key, hash): (&[u8], KeyHash),
         tombstone: Tombstone,

@@ -1,0 +1,96 @@
+//! Labels: what a block says of itself, so that a collection can be put together from its blocks alone.
+//!
+//! The order of the blocks is on the heap and ends with the process. An owner whose memory outlives the process
+//! [wants labels](Memory::wants_labels), and gets a new one whenever a block or its place changes.
+
+use ringlane_types::ValueType;
+
+use crate::Collection;
+use crate::blocks::{Block, Place};
+use crate::layout::{Layout, SCORE_BYTES};
+use crate::memory::{BlockId, BlockLabel, Memory};
+use crate::sequence::Sequence;
+
+impl Sequence {
+    /// Labels a block whose content has changed.
+    #[inline]
+    pub(crate) fn label(&self, place: Place, memory: &mut impl Memory) {
+        if memory.wants_labels() {
+            self.write_label(place, memory);
+        }
+    }
+
+    /// Labels a block that is new at its place, and the one behind it.
+    pub(crate) fn label_new(&self, place: Place, memory: &mut impl Memory) {
+        if memory.wants_labels() {
+            self.write_label(place, memory);
+            self.blocks().next(place).into_iter().for_each(|next| self.write_label(next, memory));
+        }
+    }
+
+    /// Removes and frees a block.
+    pub(crate) fn free_block(&mut self, place: Place, memory: &mut impl Memory) {
+        let before = self.blocks().previous(place);
+        memory.free(self.blocks_mut().remove(place).id);
+        let first = (!self.is_packed()).then(Place::default);
+        if let Some(behind) = before.map_or(first, |before| self.blocks().next(before)) {
+            self.label(behind, memory);
+        }
+    }
+
+    #[inline(never)]
+    fn write_label(&self, place: Place, memory: &mut impl Memory) {
+        let Block { id, count, bytes, order } = *self.blocks().get(place);
+        let before = || self.blocks().previous(place).map(|it| self.blocks().get(it).id);
+        let place = if self.layout().is_hashed() { order } else { BlockLabel::behind(before()) };
+        let is_scores = self.layout() == Layout::Scored;
+        memory.label(id, BlockLabel { place, count, bytes, is_scores });
+    }
+
+    /// Takes its blocks, which come in any order.
+    fn assemble<'m>(
+        &mut self,
+        labelled: &mut [(BlockId, BlockLabel)],
+        read: impl Fn(BlockId) -> &'m [u8],
+    ) -> Option<()> {
+        let layout = self.layout();
+        let mut push = |(id, BlockLabel { place, count, bytes, .. })| {
+            let order = match layout {
+                Layout::Ranked if bytes as usize >= SCORE_BYTES => layout.order(read(id)),
+                _ if layout.is_hashed() => place,
+                _ => 0,
+            };
+            self.blocks_mut().push(Block { id, count, bytes, order });
+        };
+        if !layout.is_hashed() {
+            return BlockLabel::follow(labelled, push);
+        }
+        labelled.sort_unstable_by_key(|(_, label)| label.place);
+        labelled.iter().for_each(|block| push(*block));
+        Some(())
+    }
+}
+
+impl Collection {
+    /// The large collection that has these blocks, which `read` finds. `None` if their labels make up none.
+    pub fn from_labels<'m>(
+        value_type: ValueType,
+        labelled: &mut [(BlockId, BlockLabel)],
+        read: impl Fn(BlockId) -> &'m [u8],
+    ) -> Option<Self> {
+        labelled.sort_unstable_by_key(|(_, label)| label.is_scores);
+        let first_scores = labelled.partition_point(|(_, label)| !label.is_scores);
+        let (elements, scores) = labelled.split_at_mut(first_scores);
+        let mut collection = Self::new(value_type);
+        collection.elements.assemble(elements, &read)?;
+        collection.scores.assemble(scores, &read)?;
+        let named = if value_type == ValueType::SortedSet { collection.count() } else { 0 };
+        (collection.count() > 0 && collection.scores.count() == named).then_some(collection)
+    }
+
+    /// The block whose label names `block` as the one before it.
+    pub fn block_behind(&self, block: BlockId) -> Option<BlockId> {
+        let linked = Some(&self.elements).filter(|it| !it.layout().is_hashed())?;
+        linked.blocks().iter().map(|it| it.id).skip_while(|id| *id != block).nth(1)
+    }
+}

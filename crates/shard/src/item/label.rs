@@ -1,0 +1,34 @@
+//! The label of a piece, in the bytes of its header that name neither its item nor its kind.
+//!
+//! ```text
+//!  0          4                                      12     13                    16
+//!  | item u32 | place:48 | count, lower 16 bits       | kind | count:3, bytes:20, scores:1 |
+//! ```
+
+use super::{KEY_LEN_AT, offset, read_u32, write_u32};
+use ringlane_collections::BlockLabel;
+use ringlane_types::request::ItemRef;
+
+/// Labels a piece. No piece has 2^19 bytes, nor as many elements.
+pub(crate) fn write_label(memory: &mut [u8], piece: ItemRef, label: BlockLabel) {
+    let BlockLabel { place, count, bytes, is_scores } = label;
+    debug_assert!(place < 1 << 48 && count < 1 << 19 && bytes < 1 << 20);
+    let (at, low) = (offset(piece), place | u64::from(count) << 48);
+    memory[at + 4..at + KEY_LEN_AT].copy_from_slice(&low.to_le_bytes());
+    let high = count >> 16 | bytes << 3 | u32::from(is_scores) << 23;
+    let kind = u32::from(memory[at + KEY_LEN_AT]);
+    write_u32(memory, at + KEY_LEN_AT, kind | high << 8);
+}
+
+/// The label of a piece that has one.
+pub(crate) fn label(memory: &[u8], piece: ItemRef) -> BlockLabel {
+    let at = offset(piece);
+    let low = u64::from_le_bytes(memory[at + 4..at + KEY_LEN_AT].try_into().expect("eight bytes"));
+    let high = read_u32(memory, at + KEY_LEN_AT) >> 8;
+    BlockLabel {
+        place: low & ((1 << 48) - 1),
+        count: (low >> 48) as u32 | (high & 7) << 16,
+        bytes: high >> 3 & 0xf_ffff,
+        is_scores: high >> 23 != 0,
+    }
+}

@@ -1,0 +1,105 @@
+//! A slab in memory that outlives the process: it tells its ledger whose each page is, and begins from that.
+
+use super::{CLASS_FREE, CLASS_INDEX, LINE_BYTES, Page, Slab, UNUSED_PAGE, page_bytes_for};
+use crate::ledger::{Ledger, PageRole, Word};
+use crate::region::Region;
+use ringlane_types::request::ItemRef;
+
+/// What is in use of a page of chunks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PageUse {
+    pub(crate) used: u32,
+    pub(crate) fresh: u32,
+    pub(crate) free_head: u32,
+}
+
+impl Slab {
+    /// The pages and the bytes of the memory of [`Slab::with_room`].
+    pub(crate) fn extent(memory_bytes: u64, room_bytes: u64) -> (usize, usize) {
+        let page_bytes = u64::from(page_bytes_for(memory_bytes));
+        let pages = memory_bytes.max(room_bytes) / page_bytes;
+        (pages as usize, (pages * page_bytes) as usize + LINE_BYTES)
+    }
+
+    /// One with a limit of `memory_bytes` that knows nothing yet of what is in its memory.
+    pub(crate) fn lasting(memory_bytes: u64, memory: Region, ledger: Box<Ledger>) -> Self {
+        Self { memory, base: 0, ledger: Some(ledger), ..Self::new(memory_bytes) }
+    }
+
+    /// Gives up what [`Slab::lasting`] was given.
+    pub(crate) fn take_memory(&mut self) -> (Region, Box<Ledger>) {
+        let memory = std::mem::replace(&mut self.memory, Vec::new().into());
+        (memory, self.ledger.take().expect("its memory lasts"))
+    }
+
+    /// Its memory, and its ledger to be written.
+    pub(crate) fn memory_and_ledger(&mut self) -> (&[u8], Option<&mut Ledger>) {
+        (&self.memory, self.ledger.as_deref_mut())
+    }
+
+    /// The class with chunks of exactly this size.
+    pub(crate) fn class_with(&self, chunk_bytes: u32) -> Option<u8> {
+        let found = self.classes.binary_search_by_key(&chunk_bytes, |class| class.chunk_bytes);
+        found.ok().map(|class| class as u8)
+    }
+
+    /// What is in use of a page.
+    pub(crate) fn use_of(&self, number: u32) -> PageUse {
+        let &Page { used, fresh, free_head, .. } = self.page(number);
+        PageUse { used, fresh, free_head }
+    }
+
+    /// Takes over the pages of the ledger, with one of `uses` for each. The limit rises to include them all. `None` if
+    /// any is impossible.
+    pub(crate) fn resume(&mut self, uses: &[PageUse]) -> Option<()> {
+        self.set_pages_max(self.pages_max.max(uses.len() as u32));
+        self.untouched = uses.len() as u32;
+        for (number, &PageUse { used, fresh, free_head }) in (0..).zip(uses) {
+            let class = match self.ledger.as_ref()?.page(number) {
+                PageRole::Segment(_) | PageRole::Overflow => CLASS_INDEX,
+                PageRole::Chunks { bytes, piece_bound } if used > 0 => {
+                    let role = PageRole::Chunks { bytes, piece_bound: piece_bound.min(fresh) };
+                    self.ledger.as_mut()?.set_page(number, role);
+                    self.class_with(bytes)?
+                }
+                PageRole::Chunks { .. } | PageRole::Free => {
+                    self.ledger.as_mut()?.set_page(number, PageRole::Free);
+                    continue;
+                }
+            };
+            self.page_class[number as usize] = class;
+            self.pages_in_use += 1;
+            let Some(owner) = self.classes.get_mut(class as usize) else { continue };
+            (used <= fresh && fresh <= owner.chunks_per_page).then_some(())?;
+            owner.used += u64::from(used);
+            self.pages[number as usize] = Page { used, fresh, free_head, ..UNUSED_PAGE };
+            // As if it came back from being emptied: it is in none of the lists of its class.
+            self.stop_drain(number);
+        }
+        self.set_pages_max(self.pages_max);
+        Some(())
+    }
+
+    /// Tells the ledger that a chunk is a piece.
+    pub(crate) fn note_piece(&mut self, piece: ItemRef) {
+        let (number, bytes) = (self.page_of(piece), self.chunk_bytes_of(piece) as u32);
+        let role = PageRole::Chunks { bytes, piece_bound: self.page(number).fresh };
+        self.ledger.iter_mut().for_each(|ledger| ledger.set_page(number, role));
+    }
+
+    /// Tells the ledger that a page has another owner. Which page of the index it is follows with the end of the change.
+    #[cold]
+    pub(super) fn note_owner(&mut self, number: u32) {
+        let Some(ledger) = &mut self.ledger else { return };
+        let role = match self.page_class[number as usize] {
+            CLASS_FREE => PageRole::Free,
+            CLASS_INDEX => PageRole::Overflow,
+            class => {
+                PageRole::Chunks { bytes: self.classes[class as usize].chunk_bytes, piece_bound: 0 }
+            }
+        };
+        ledger.is_rearranged |= role == PageRole::Overflow;
+        ledger.set_page(number, role);
+        ledger.set(Word::Touched, self.untouched.into());
+    }
+}

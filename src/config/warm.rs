@@ -1,0 +1,36 @@
+//! Where the memory of a node is kept that outlives its process.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Who holds the memory between two processes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemoryPlace {
+    /// A file in this directory, on tmpfs or hugetlbfs.
+    Directory(PathBuf),
+    /// The file descriptor store of systemd.
+    FdStore,
+}
+
+/// Settings of a node whose memory outlives its process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WarmConfig {
+    /// Where it is.
+    pub place: MemoryPlace,
+    /// One that nobody has used for longer is dropped.
+    pub age_max: Duration,
+}
+
+impl WarmConfig {
+    /// The default of `age_max`: enough for an upgrade, and little for what others may have changed meanwhile.
+    pub const AGE_MAX: Duration = Duration::from_secs(600);
+
+    /// In words.
+    pub(super) fn describe(&self) -> String {
+        let place = match &self.place {
+            MemoryPlace::Directory(path) => path.display().to_string(),
+            MemoryPlace::FdStore => "systemd's file descriptor store".into(),
+        };
+        format!("in {place}, for {} s", self.age_max.as_secs())
+    }
+}

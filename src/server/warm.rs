@@ -1,0 +1,263 @@
+//! Warm restart: the shards of a node lie in one file of memory, which the next process maps and goes on with.
+//!
+//! Before the cores start, the file that the last process has left is judged by its header
+//! ([`MemoryHeader::judge`]): its items stay where they are, are stored anew in another file (`reinserting`), or are
+//! dropped. Then each core looks at its own part (`core`); what makes a part usable is the shard's business. `holder`
+//! knows who keeps the file, `marks` whether it is stale.
+//!
+//! Refused: a file for each core, of which some could be older than others.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Barrier, Mutex};
+use std::time::{Duration, Instant};
+use std::vec::IntoIter;
+
+use super::clock::Clock;
+use crate::config::{Config, WarmConfig};
+use ringlane_shard::{DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, memory_layout};
+use ringlane_snapshot::{
+    MEMORY_HEADER_BYTES_MAX, MemoryCircumstances, MemoryHeader, MemoryRefusal, MemoryTerms,
+    MemoryUse, RunMark,
+};
+use ringlane_types::hash::HashSecret;
+use ringlane_types::time::Instant as WallTime;
+
+mod core;
+mod holder;
+mod mapping;
+mod marks;
+mod reinserting;
+
+use self::core::State;
+pub(super) use self::core::{CoreMemory, WarmMemory};
+use holder::Holder;
+use reinserting::Reinsertion;
+
+/// A start waits for a clock that is no more than this behind that of the last process.
+const CLOCK_PATIENCE: Duration = Duration::from_secs(1);
+/// What a new memory may be ahead of the pages that the old one has given back.
+const REINSERTION_SLACK_BYTES: u64 = 64 << 20;
+
+/// What a process begins with.
+pub(super) struct Beginning {
+    /// By which keys fall to cores: that of the last process, if its items stay where they are.
+    pub(super) hash_seed: u64,
+    /// Likewise.
+    pub(super) hash_secret: HashSecret,
+    /// Its lasting memory, if it has any.
+    pub(super) memory: Option<Arc<WarmMemory>>,
+    /// The part of each core.
+    pub(super) cores: IntoIter<CoreMemory>,
+}
+
+/// A file of memory that is mapped.
+struct Mapped {
+    file: File,
+    header: MemoryHeader,
+    header_room: &'static mut [u8],
+    cores: Vec<LastingMemory>,
+}
+
+/// Takes the memory of a node whose other directories are locked. `hash_seed` and the words of `secret` are new ones.
+///
+/// # Errors
+/// A sentence that says why it cannot be had.
+pub(super) fn begin(
+    config: &Config,
+    hash_seed: u64,
+    secret: Vec<u64>,
+) -> Result<Beginning, String> {
+    let mark = RunMark { lineage: super::random_seed(), run: 0 };
+    let Some(warm) = &config.warm else {
+        // It would be stale by the time that anybody wants it.
+        mapping::passed_descriptor(holder::DESCRIPTOR_NAME).iter().for_each(mapping::empty);
+        marks::write(config, mark, false);
+        let hash_secret = secret_of(&secret);
+        return Ok(Beginning { hash_seed, hash_secret, memory: None, cores: IntoIter::default() });
+    };
+    let (begun, holder) = (Instant::now(), Holder::take(&warm.place)?);
+    let (fresh, name) =
+        (MemoryHeader { terms: terms(config), mark, hash_seed, secret }, holder.name());
+    let unusable = |error: io::Error| {
+        format!("cannot use {name} ({error}): make room there for --memory, or remove it")
+    };
+    let old = holder.open().map_err(unusable)?;
+    let free_bytes = check_room(config, &holder, old.as_ref().map(|it| &it.0))?;
+    let judged = old.map(|file| judge(file, config, warm, &fresh.terms)).and_then(|judged| {
+        judged
+            .inspect_err(|why| log::warn!(kind = "memory"; "{name} {why}: nothing of it is served"))
+            .ok()
+    });
+    let (mut notes, seen) =
+        judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
+    let is_any_read = Arc::default();
+    let (mapped, used, batches) = match judged {
+        Some((mut old, MemoryUse::InPlace)) => {
+            old.header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
+            old.header.mark.run += 1;
+            (old, Some(MemoryUse::InPlace), Vec::new())
+        }
+        Some((old, MemoryUse::Reinserted)) => {
+            let (new, batches) = reinsert(config, &holder, old, fresh, free_bytes, &is_any_read)
+                .map_err(unusable)?;
+            notes = DatabaseNotes { flush_due: notes.flush_due, ..DatabaseNotes::default() };
+            (new, Some(MemoryUse::Reinserted), batches)
+        }
+        None => (create(&holder, fresh).map_err(unusable)?, None, Vec::new()),
+    };
+    let Mapped { header, header_room, cores, .. } = mapped;
+    marks::write(config, header.mark, false);
+    let state =
+        Mutex::new(State { header: header.encode(), header_room, tally: Default::default() });
+    let (all_cores, needs_all) = (Barrier::new(cores.len()), config.journal.is_some());
+    let shared = Arc::new(WarmMemory {
+        holder,
+        mark: header.mark,
+        used,
+        notes,
+        seen,
+        needs_all,
+        is_any_read,
+        begun,
+        all_cores,
+        state,
+    });
+    let mut batches = batches.into_iter();
+    let part = |memory| CoreMemory {
+        shared: shared.clone(),
+        memory: Some(memory),
+        batches: batches.next(),
+        provenance: Vec::new(),
+    };
+    let cores = cores.into_iter().map(part).collect::<Vec<_>>().into_iter();
+    let (hash_seed, hash_secret) = (header.hash_seed, secret_of(&header.secret));
+    Ok(Beginning { hash_seed, hash_secret, memory: Some(shared), cores })
+}
+
+impl Mapped {
+    /// The time of the last turn of any core.
+    fn seen(&self) -> WallTime {
+        self.cores.iter().map(LastingMemory::seen).max().unwrap_or_default()
+    }
+}
+
+fn secret_of(words: &[u64]) -> HashSecret {
+    let mut words = words.iter();
+    HashSecret::drawn(|| *words.next().expect("enough were drawn"))
+}
+
+fn terms(config: &Config) -> MemoryTerms {
+    let (memory_bytes, cluster) = (config.shard().memory_bytes, config.cluster.as_ref());
+    let tombstones =
+        cluster.map(|it| it.core_tombstone_bytes(config.memory_bytes, config.core_count()));
+    let room_bytes = config.core_memory_bytes_max().unwrap_or(memory_bytes);
+    MemoryTerms {
+        format: MEMORY_FORMAT,
+        layout: memory_layout(),
+        node_id: cluster.map_or_else(String::new, |it| it.node_id.clone()),
+        cores: config.core_count() as u32,
+        memory_bytes,
+        region_bytes: LastingMemory::sizes(memory_bytes, room_bytes, tombstones)
+            .map(|it| it as u64),
+        item_bytes_max: config.item_bytes_max,
+        databases: config.databases.into(),
+    }
+}
+
+/// Refuses a file system that is too small: a page that cannot be had would end the process with SIGBUS. Returns the
+/// bytes that are free beside the old file.
+fn check_room(config: &Config, holder: &Holder, old: Option<&File>) -> Result<u64, String> {
+    let Some(free) = holder.free_bytes() else { return Ok(u64::MAX) };
+    let held = old.and_then(|file| file.metadata().ok()).map_or(0, |facts| facts.blocks() * 512);
+    let needed = needed_bytes(config);
+    if free + held < needed {
+        return Err(format!(
+            "{} needs {} MiB, and its file system has room for {}: enlarge that, or lower --memory",
+            holder.name(),
+            needed.div_ceil(1 << 20),
+            (free + held) >> 20
+        ));
+    }
+    Ok(free)
+}
+
+fn needed_bytes(config: &Config) -> u64 {
+    terms(config).file_bytes().expect("the memory was checked")
+}
+
+/// Maps the file of the last process, and decides what becomes of it. One that is refused is emptied.
+fn judge(
+    file: mapping::MemoryFile,
+    config: &Config,
+    warm: &WarmConfig,
+    terms: &MemoryTerms,
+) -> Result<(Mapped, MemoryUse), MemoryRefusal> {
+    let (file, bytes) = file.map().map_err(|_| MemoryRefusal::Unfinished)?;
+    let divided = MemoryHeader::decode(bytes, MEMORY_FORMAT).and_then(|header| {
+        Ok((mapping::divide(bytes, &header.terms).ok_or(MemoryRefusal::Damaged)?, header))
+    });
+    let ((header_room, cores), header) = divided.inspect_err(|_| mapping::empty(&file))?;
+    let mut old = Mapped { file, header, header_room, cores };
+    // The first core is the last at which databases change places.
+    let places = old.cores[0].notes().places;
+    old.cores.iter_mut().filter(|it| it.notes().places != places).for_each(LastingMemory::condemn);
+    let (clock, seen) = (Clock::start(), old.seen());
+    if (Duration::from_millis(1)..CLOCK_PATIENCE).contains(&seen.since(clock.now())) {
+        std::thread::sleep(seen.since(clock.now()));
+    }
+    let given = MemoryCircumstances {
+        marks: &marks::read(config),
+        seen,
+        now: clock.now(),
+        age_max: warm.age_max,
+        has_log: config.journal.is_some(),
+        is_level_with_log: old.cores.iter().all(LastingMemory::was_closed)
+            && marks::is_log_closed_by(config, old.header.mark),
+    };
+    let used = old.header.judge(terms, &given).inspect_err(|_| mapping::empty(&old.file))?;
+    Ok((old, used))
+}
+
+fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
+    let (file, bytes) =
+        holder.create(header.terms.file_bytes().expect("the memory was checked"))?.map()?;
+    let (header_room, cores) = mapping::divide(bytes, &header.terms).expect("it was made for them");
+    Ok(Mapped { file, header, header_room, cores })
+}
+
+/// Creates a new memory, and has the items of the old one sent to its cores if there is room for both.
+fn reinsert(
+    config: &Config,
+    holder: &Holder,
+    old: Mapped,
+    fresh: MemoryHeader,
+    free_bytes: u64,
+    is_any_read: &Arc<AtomicBool>,
+) -> io::Result<(Mapped, Vec<Receiver<Vec<u8>>>)> {
+    let twice = old.cores.iter().map(LastingMemory::chained_bytes).max().unwrap_or(0);
+    let has_room = free_bytes >= needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
+    // On hugetlbfs it takes all of its pages at once.
+    let Some(Ok(new)) = has_room.then(|| create(holder, fresh.clone())) else {
+        log::warn!(kind = "memory"; "{} has another layout, and there is no room to store its items anew", holder.name());
+        mapping::empty(&old.file);
+        return Ok((create(holder, fresh)?, Vec::new()));
+    };
+    let reinsertion = Reinsertion {
+        places: old.cores[0].notes().places,
+        databases: fresh.terms.databases,
+        hash_seed: fresh.hash_seed,
+        now: Clock::start().now().max(old.seen()),
+        is_any_read: is_any_read.clone(),
+        file: old.file,
+        cores: old.cores,
+    };
+    Ok((new, reinsertion.start(fresh.terms.cores)?))
+}
+
+fn log_loss(core: usize, loss: MemoryLoss) {
+    log::warn!(kind = "memory"; "the memory of core {core} {loss}: its items are dropped");
+}

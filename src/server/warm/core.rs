@@ -1,0 +1,172 @@
+//! A core moves into its part of the memory, and the cores agree on what the node has before any of them serves.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Barrier, Mutex, MutexGuard};
+use std::time::Instant;
+
+use super::holder::Holder;
+use crate::server::node::Node;
+use crate::server::prefault::{self, Prefaulter};
+use ringlane_engine::Engine;
+use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome};
+use ringlane_snapshot::{MemoryUse, RunMark};
+use ringlane_types::time::Instant as WallTime;
+
+/// The lasting memory of a node.
+pub(in crate::server) struct WarmMemory {
+    pub(super) holder: Holder,
+    /// This process.
+    pub(super) mark: RunMark,
+    /// How items of the last process are taken over, if any are.
+    pub(super) used: Option<MemoryUse>,
+    pub(super) notes: DatabaseNotes,
+    /// The time of its last turn.
+    pub(super) seen: WallTime,
+    /// Unless all cores take theirs over, none does.
+    pub(super) needs_all: bool,
+    /// The items of some old core are stored anew.
+    pub(super) is_any_read: Arc<AtomicBool>,
+    pub(super) begun: Instant,
+    pub(super) all_cores: Barrier,
+    pub(super) state: Mutex<State>,
+}
+
+/// What the cores report, and the header that waits to be written.
+pub(super) struct State {
+    pub(super) header: Vec<u8>,
+    pub(super) header_room: &'static mut [u8],
+    pub(super) tally: Tally,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Tally {
+    kept_cores: usize,
+    lost_cores: usize,
+    records: u64,
+    left_out: u64,
+}
+
+/// One core's part.
+pub(in crate::server) struct CoreMemory {
+    pub(super) shared: Arc<WarmMemory>,
+    /// Until the shard has it.
+    pub(super) memory: Option<LastingMemory>,
+    /// Records of an old memory.
+    pub(super) batches: Option<Receiver<Vec<u8>>>,
+    /// In a cluster, that of the items which the shard has taken over.
+    pub(super) provenance: Vec<u8>,
+}
+
+impl WarmMemory {
+    /// Whether the items of the last process are there, so that nothing older must be loaded. Known once the cores have
+    /// started.
+    pub(in crate::server) fn is_inherited(&self) -> bool {
+        let tally = self.state().tally;
+        match self.used {
+            Some(MemoryUse::InPlace) => {
+                tally.kept_cores > 0 && !(self.needs_all && tally.lost_cores > 0)
+            }
+            Some(MemoryUse::Reinserted) => self.is_any_read.load(Ordering::Relaxed),
+            None => false,
+        }
+    }
+
+    /// Lets the next process use the memory. Due when all is loaded, before the node serves.
+    pub(in crate::server) fn seal(&self) {
+        let State { header, header_room, .. } = &mut *self.state();
+        header_room[..header.len()].copy_from_slice(header);
+    }
+
+    /// Notes that the node has stopped with its last snapshot, so that a log which has not failed is level with the memory.
+    pub(in crate::server) fn note_saved(&self, node: &Node) {
+        if node.journal.as_ref().is_some_and(|journal| !journal.is_failing()) {
+            super::marks::write(&node.config, self.mark, true);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a panic ends the process")
+    }
+
+    fn log_outcome(&self) {
+        let Tally { kept_cores, lost_cores, records, left_out } = self.state().tally;
+        let (name, seconds) = (self.holder.name(), self.begun.elapsed().as_secs_f64());
+        let cores = kept_cores + lost_cores;
+        match self.used {
+            None => {}
+            Some(_) if !self.is_inherited() => {
+                log::warn!(kind = "memory"; "nothing is taken from {name}")
+            }
+            Some(MemoryUse::InPlace) => {
+                log::info!(kind = "memory"; "took over {records} items of {kept_cores} of {cores} cores in {seconds:.3} s from {name}")
+            }
+            Some(MemoryUse::Reinserted) => {
+                log::info!(kind = "memory"; "stored {records} items anew in {seconds:.3} s from {name}, which had another layout; {left_out} did not fit")
+            }
+        }
+    }
+}
+
+impl CoreMemory {
+    /// Gives the memory to a new engine.
+    pub(in crate::server) fn move_in(&mut self, engine: &mut Engine, node: &Node) {
+        let memory = self.memory.take().expect("it moves in once");
+        let is_wanted = self.shared.used == Some(MemoryUse::InPlace);
+        self.provenance = memory.provenance().to_vec();
+        match engine.shard.move_into(memory, is_wanted, node.clock.now(), prefault::discard) {
+            Ok(()) => self.shared.state().tally.kept_cores += usize::from(is_wanted),
+            Err(loss) => {
+                self.provenance.clear();
+                super::log_loss(engine.config().core as usize, loss);
+                self.shared.state().tally.lost_cores += 1;
+            }
+        }
+    }
+
+    /// Stores what is sent from an old memory, and waits for the other cores.
+    pub(in crate::server) fn finish(
+        self,
+        engine: &mut Engine,
+        node: &Node,
+        prefaulter: &mut Prefaulter,
+    ) {
+        let (shared, mut left_out) = (self.shared, 0);
+        for batch in self.batches.into_iter().flatten() {
+            let now = node.clock.now();
+            engine
+                .shard
+                .load_records(&batch, now, |it| left_out += u64::from(it == LoadOutcome::NoRoom));
+            prefaulter.note_used(engine.shard.touched_bytes(), now);
+        }
+        let now = node.clock.now();
+        if shared.used.is_some() && !engine.shard.has_tombstones() {
+            // Also a core that was dropped must give no CAS token again.
+            left_out += engine.shard.end_loading(0, now.max(shared.seen));
+        }
+        let mut state = shared.state();
+        state.tally.records += engine.shard.record_count();
+        state.tally.left_out += left_out;
+        drop(state);
+        let is_leader = shared.all_cores.wait().is_leader();
+        if shared.is_inherited() {
+            engine.take_notes(&shared.notes, now);
+            if !self.provenance.is_empty() {
+                node.recovered.add(&self.provenance);
+            } else if engine.shard.has_tombstones() {
+                engine.forget_loaded();
+            }
+        } else {
+            engine.forget_loaded();
+        }
+        // The header vouches for the notes too.
+        shared.all_cores.wait();
+        if is_leader {
+            shared.log_outcome();
+            if shared.is_inherited() || node.config.snapshots.is_none() {
+                shared.seal();
+            }
+        }
+        shared.all_cores.wait();
+    }
+}

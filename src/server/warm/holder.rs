@@ -1,0 +1,155 @@
+//! Who holds the file of memory between two processes: a directory, or systemd.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, IoSlice};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
+
+use super::mapping::{self, MemoryFile};
+use crate::config::MemoryPlace;
+
+/// The name of the file in its directory, and in systemd's store.
+const FILE_NAME: &str = "memory";
+pub(super) const DESCRIPTOR_NAME: &str = "ringlane-memory";
+/// How long a start waits for the last process to end: the kernel takes a while to unmap much memory.
+const PATIENCE: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// A holder that this process has to itself.
+pub(super) enum Holder {
+    Directory {
+        file: PathBuf,
+        _lock: File,
+    },
+    /// The address at which it listens.
+    Systemd(SockAddr),
+}
+
+impl Holder {
+    /// Takes a place.
+    ///
+    /// # Errors
+    /// A sentence that says why it cannot be used.
+    pub(super) fn take(place: &MemoryPlace) -> Result<Self, String> {
+        let MemoryPlace::Directory(path) = place else {
+            let address = std::env::var("NOTIFY_SOCKET").ok().and_then(|name| {
+                SockAddr::unix(name.strip_prefix('@').map_or(name.clone(), |it| format!("\0{it}")))
+                    .ok()
+            });
+            return address.map(Self::Systemd).ok_or_else(|| {
+                "--memory-fd-store needs systemd: set FileDescriptorStoreMax=1 in the unit, or use --memory-dir".into()
+            });
+        };
+        Ok(Self::Directory { _lock: lock(path)?, file: path.join(FILE_NAME) })
+    }
+
+    /// What the log calls the memory.
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::Directory { file, .. } => file.display().to_string(),
+            Self::Systemd(_) => "the memory in systemd's store".into(),
+        }
+    }
+
+    /// The file that the last process has left.
+    pub(super) fn open(&self) -> io::Result<Option<MemoryFile>> {
+        let Self::Directory { file, .. } = self else {
+            return Ok(mapping::passed_descriptor(DESCRIPTOR_NAME).map(MemoryFile));
+        };
+        match options().open(file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map(|file| Some(MemoryFile(file))),
+        }
+    }
+
+    /// Puts a new file of at least this length in the place of that one, which lasts while it is open.
+    pub(super) fn create(&self, bytes: u64) -> io::Result<MemoryFile> {
+        let file = MemoryFile(match self {
+            Self::Directory { file, .. } => {
+                let _ = fs::remove_file(file);
+                options().create_new(true).open(file)?
+            }
+            Self::Systemd(address) => {
+                let file =
+                    rustix::fs::memfd_create(DESCRIPTOR_NAME, rustix::fs::MemfdFlags::CLOEXEC)?
+                        .into();
+                notify(address, "FDSTOREREMOVE=1", None)?;
+                notify(address, "FDSTORE=1", Some(&file))?;
+                file
+            }
+        });
+        file.0.set_len(bytes.next_multiple_of(file.block_bytes()?))?;
+        Ok(file)
+    }
+
+    /// The bytes by which files can grow there; `None` without a limit.
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        let Self::Directory { _lock: directory, .. } = self else { return None };
+        let facts = rustix::fs::fstatfs(directory).ok().filter(|facts| facts.f_blocks > 0)?;
+        Some(facts.f_bavail * facts.f_bsize as u64)
+    }
+}
+
+fn options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    options
+}
+
+/// Creates a directory if it is missing, checks it, and locks it.
+fn lock(path: &Path) -> Result<File, String> {
+    let shown = path.display();
+    let unusable = |error: io::Error| {
+        format!(
+            "cannot keep memory in {shown} ({error}): give --memory-dir a directory that this user can write to"
+        )
+    };
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unusable)?;
+    let directory = File::open(path).map_err(unusable)?;
+    let kind = rustix::fs::fstatfs(&directory).map_err(|error| unusable(error.into()))?.f_type;
+    // A file on a disk would be there after a power cut, with some of its pages old.
+    if ![libc::TMPFS_MAGIC as u32, libc::HUGETLBFS_MAGIC as u32].contains(&(kind as u32)) {
+        return Err(format!(
+            "{shown} is not in memory: give --memory-dir a directory on tmpfs or hugetlbfs, such as /dev/shm/ringlane"
+        ));
+    }
+    let facts = directory.metadata().map_err(unusable)?;
+    if facts.uid() != rustix::process::geteuid().as_raw() || facts.mode() & 0o022 != 0 {
+        return Err(format!(
+            "others could put items into {shown}: give --memory-dir a directory that belongs to this user and that only it can write to"
+        ));
+    }
+    let begun = Instant::now();
+    loop {
+        match directory.try_lock() {
+            Ok(()) => return Ok(directory),
+            Err(TryLockError::Error(error)) => return Err(unusable(error)),
+            Err(TryLockError::WouldBlock) if begun.elapsed() < PATIENCE => {
+                std::thread::sleep(LOOK_EVERY)
+            }
+            Err(TryLockError::WouldBlock) => {
+                return Err(format!(
+                    "another process keeps its memory in {shown}: stop it, or give this one another --memory-dir"
+                ));
+            }
+        }
+    }
+}
+
+/// Tells systemd something about the descriptor, as `sd_pid_notify_with_fds` does.
+fn notify(address: &SockAddr, order: &str, file: Option<&File>) -> io::Result<()> {
+    let (text, mut control) = (format!("{order}\nFDNAME={DESCRIPTOR_NAME}"), Vec::new());
+    if let Some(file) = file {
+        // A `cmsghdr`, and the descriptor behind it.
+        let numbers = [libc::SOL_SOCKET, libc::SCM_RIGHTS, file.as_raw_fd()];
+        control.extend((size_of::<usize>() + size_of_val(&numbers)).to_ne_bytes());
+        control.extend(numbers.into_iter().flat_map(i32::to_ne_bytes));
+    }
+    let buffers = [IoSlice::new(text.as_bytes())];
+    let message = MsgHdr::new().with_addr(address).with_buffers(&buffers).with_control(&control);
+    Socket::new(Domain::UNIX, Type::DGRAM, None)?.sendmsg(&message, 0).map(drop)
+}

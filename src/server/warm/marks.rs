@@ -1,0 +1,44 @@
+//! Each process signs the directories of its snapshots and its log, also one without lasting memory. So the next one
+//! can tell that somebody has served since its memory was last used.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+use crate::config::Config;
+use ringlane_snapshot::RunMark;
+
+/// The marks of the last processes in the directories of this one, which has locked them.
+pub(super) fn read(config: &Config) -> Vec<RunMark> {
+    files(config).filter_map(|file| RunMark::decode(&fs::read(file).ok()?)).collect()
+}
+
+/// Whether the log ends where the process `mark` has stopped.
+pub(super) fn is_log_closed_by(config: &Config, mark: RunMark) -> bool {
+    log_file(config).and_then(|file| fs::read(file).ok()).is_some_and(|it| it == encode(mark, true))
+}
+
+/// Replaces them: at the start, and once more if the process `has_saved_all`. They need no sync, since no memory
+/// survives what they would not.
+pub(super) fn write(config: &Config, mark: RunMark, has_saved_all: bool) {
+    let bytes = encode(mark, has_saved_all);
+    for file in files(config) {
+        let opened = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(&file);
+        if let Err(error) = opened.and_then(|mut it| it.write_all(&bytes)) {
+            log::warn!(kind = "start"; "cannot write to {} ({error}): remove any memory that an earlier process has kept", file.display());
+        }
+    }
+}
+
+fn encode(mark: RunMark, has_saved_all: bool) -> Vec<u8> {
+    [&mark.encode()[..], &[has_saved_all.into()]].concat()
+}
+
+fn files(config: &Config) -> impl Iterator<Item = PathBuf> {
+    config.snapshots.iter().map(|it| it.directory.join("lock")).chain(log_file(config))
+}
+
+fn log_file(config: &Config) -> Option<PathBuf> {
+    config.journal.as_ref().map(|it| it.directory.join("log-lock"))
+}

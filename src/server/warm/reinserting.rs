@@ -1,0 +1,73 @@
+//! A thread reads the items of an old memory and sends each to the core that owns its key now.
+//!
+//! It gives each page back to the kernel when it has read it, so that the two memories together take little more
+//! than one. Only long values and large collections are there twice for a while.
+
+use std::fs::File;
+use std::io;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+
+use super::mapping;
+use crate::server::prefault;
+use ringlane_shard::{LastingMemory, Remains};
+use ringlane_snapshot::SavedRecord;
+use ringlane_types::DatabaseMap;
+use ringlane_types::hash::core_of;
+use ringlane_types::time::Instant;
+
+/// Bytes that are collected for a core, and how many such batches may wait there.
+const BATCH_BYTES: usize = 64 << 10;
+const BATCHES_WAITING: usize = 8;
+
+/// An old memory, and where its items go.
+pub(super) struct Reinsertion {
+    pub(super) file: File,
+    pub(super) cores: Vec<LastingMemory>,
+    pub(super) places: DatabaseMap,
+    /// Those of the new process.
+    pub(super) databases: u32,
+    pub(super) hash_seed: u64,
+    /// What had expired by then stays so.
+    pub(super) now: Instant,
+    /// Set before the last batch is sent, unless all cores were lost.
+    pub(super) is_any_read: Arc<AtomicBool>,
+}
+
+impl Reinsertion {
+    /// Starts the thread. Returns the batches of records for each of so many cores.
+    pub(super) fn start(self, cores: u32) -> io::Result<Vec<Receiver<Vec<u8>>>> {
+        let (senders, receivers): (Vec<_>, _) =
+            (0..cores).map(|_| mpsc::sync_channel(BATCHES_WAITING)).unzip();
+        std::thread::Builder::new().name("loading".into()).spawn(move || self.run(&senders))?;
+        Ok(receivers)
+    }
+
+    fn run(self, cores: &[SyncSender<Vec<u8>>]) {
+        let mut batches = vec![Vec::new(); cores.len()];
+        let mut route = |mut record: SavedRecord<'_>| {
+            record.key.database = self.places.shown(record.key.database);
+            if u32::from(record.key.database.number()) >= self.databases {
+                return;
+            }
+            let core = core_of(record.key.bytes, self.hash_seed, cores.len() as u32) as usize;
+            record.put(&mut batches[core]);
+            if batches[core].len() >= BATCH_BYTES {
+                let _ = cores[core].send(mem::take(&mut batches[core]));
+            }
+        };
+        for (core, memory) in self.cores.into_iter().enumerate() {
+            match Remains::of(memory) {
+                Ok(remains) => {
+                    self.is_any_read.store(true, Ordering::Relaxed);
+                    remains.drain(self.now, &mut route, prefault::discard);
+                }
+                Err(loss) => super::log_loss(core, loss),
+            }
+        }
+        mapping::empty(&self.file);
+        cores.iter().zip(batches).for_each(|(core, batch)| _ = core.send(batch));
+    }
+}
