@@ -111,13 +111,15 @@ fn unix_socket(settings: &Settings) -> Option<UnixSocket> {
 /// To which the memory can be raised: by default only where addresses that are not used cost nothing.
 fn memory_max(settings: &Settings, host: &HostFacts, bytes: u64) -> Result<Option<u64>, CliError> {
     let is_locked = settings.lock_memory.unwrap_or(false);
+    // The file system of lasting memory has to have room for all of it.
+    let is_lasting = settings.memory_dir.is_some() || settings.memory_fd_store == Some(true);
     match settings.memory_max {
         Some(_) if is_locked => Err(CliError(
             "--memory-max contradicts --lock-memory, which takes all at the start: omit one of them"
                 .into(),
         )),
         Some(most) => Ok(Some(most.0)),
-        None if is_locked || host.counts_addresses => Ok(None),
+        None if is_locked || is_lasting || host.counts_addresses => Ok(None),
         None => {
             let most = bytes.saturating_mul(MEMORY_GROWTH).min(host.memory_bytes >> 20 << 20);
             Ok(Some(most).filter(|&most| most > bytes))
@@ -392,6 +394,7 @@ mod tests {
         assert_eq!(most("-m 4096", host()), Some(16 << 30));
         assert_eq!(most("-m 64 --memory-max 2g", host()), Some(2 << 30));
         assert_eq!(most("-m 64 -k", host()), None);
+        assert_eq!(most("-m 64 --memory-dir /dev/shm/x", host()), None);
         assert_eq!(most("-m 64", HostFacts { counts_addresses: true, ..host() }), None);
         assert!(complaint("-m 64 --memory-max 32").contains("exceeds --memory-max"));
     }
