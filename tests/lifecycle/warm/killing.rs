@@ -90,6 +90,12 @@ fn dropped(home: &Home, server: &Server) -> usize {
     home.log().matches("caught within a change").count()
 }
 
+/// Waits until each core that has kept its memory trusts it.
+fn await_walks(home: &Home, server: &Server) {
+    let kept = server.stat("threads") as usize - dropped(home, server);
+    server.wait_for("the walks", |_| home.log().matches("has verified").count() == kept);
+}
+
 #[test]
 fn after_a_kill_under_load_a_core_has_all_that_it_has_acknowledged_or_nothing() {
     let seed = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
@@ -115,11 +121,42 @@ fn after_a_kill_under_load_a_core_has_all_that_it_has_acknowledged_or_nothing() 
             assert!(is_right, "key{number} in round {round} of seed {seed}: {}", home.log());
             *possible = vec![found];
         }
-        if !has_lost {
-            let cores = server.stat("threads") as usize;
-            server.wait_for("the walk", |_| home.log().matches("has verified").count() == cores);
-        }
+        await_walks(&home, &server);
         (round, whole) = (round + 1, whole + usize::from(!has_lost));
     }
     println!("{whole} of {round} kills have left all cores");
+}
+
+#[test]
+fn a_transaction_that_a_kill_has_cut_leaves_no_old_value_beside_a_new_one() {
+    let (home, keys) = (Home::new("cut"), 0..16);
+    let mut server = home.start(&[]);
+    for round in 0..8 {
+        let mut client = server.connect();
+        let mut transact = |number: u32| {
+            let mut commands = resp::command(&["MULTI"]);
+            for key in keys.clone() {
+                commands.extend(resp::command(&[
+                    "SET",
+                    &format!("key{key}"),
+                    &format!("{round} {number}"),
+                ]));
+            }
+            client.try_send(&[commands, resp::command(&["EXEC"])].concat());
+            (0..2 + 2 * keys.len()).all(|_| client.line_if_open().is_some())
+        };
+        assert!(transact(0));
+        std::thread::scope(|scope| {
+            scope.spawn(|| (1..).find(|number| !transact(*number)));
+            server.signal("KILL");
+        });
+        server.ended();
+        server = home.start(&[]);
+        let (has_lost, mut client) = (dropped(&home, &server) > 0, server.connect());
+        let mut found: Vec<_> = keys.clone().map(|key| read(&mut client, key)).collect();
+        assert!(has_lost || !found.contains(&Content::new()), "{found:?}");
+        found.retain(|content| !content.is_empty());
+        assert!(found.iter().all(|content| *content == found[0]), "{found:?}");
+        await_walks(&home, &server);
+    }
 }
