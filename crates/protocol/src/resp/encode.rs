@@ -16,7 +16,8 @@ const UNCERTAIN: &str = "ERR outcome unknown: the node that keeps the key went a
 const FORBIDDEN: &str = "NOPERM this user has no permissions for the command or its key";
 /// In Redis' own words, by which some clients know it.
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
-const UNLOGGED: &str = "MISCONF Errors writing to the AOF file: not performed";
+/// The error for a write while the log cannot be written.
+pub const UNLOGGED: &str = "MISCONF Errors writing to the AOF file: not performed";
 const BUSY: &str = "TRYAGAIN too much waits for other nodes, not performed";
 
 pub(super) const WRONG_PASSWORD: &str =

@@ -37,7 +37,9 @@ pub use decode::{
 };
 pub use dump::{dumped, restored};
 pub(super) use encode::encode_gathered;
-pub use encode::{encode, encode_admin, encode_data, encode_list_of, encode_no_list, popped};
+pub use encode::{
+    UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list, popped,
+};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};
 pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
 

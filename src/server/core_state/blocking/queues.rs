@@ -6,7 +6,7 @@ use super::{KEYS_PER_TURN, WRONG_TYPE};
 use crate::server::core_message::{CoreMessage, WaitMessage, WaitingClient};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
-use ringlane_protocol::resp::popped;
+use ringlane_protocol::resp::{self, popped};
 use ringlane_types::DatabaseMap;
 use ringlane_types::ValueType;
 use ringlane_types::call::Function;
@@ -67,8 +67,11 @@ impl CoreState {
                 refusal = Some(WaitMessage::OverAllowance { id, bytes });
             }
             let Response::Data(data) = response else {
-                let is_other = matches!(response, Response::WrongType);
-                element = is_other.then(|| WRONG_TYPE.to_vec());
+                element = match response {
+                    Response::WrongType => Some(WRONG_TYPE.to_vec()),
+                    Response::Unlogged => Some(format!("-{}\r\n", resp::UNLOGGED).into_bytes()),
+                    _ => None,
+                };
                 return;
             };
             element = popped(&key.bytes, *data);
