@@ -65,7 +65,11 @@ impl JournalKeeper {
         base_bytes: u64,
     ) -> Result<Arc<Self>, String> {
         let shared = node.journal.clone().expect("it has a directory");
-        let writer = JournalWriter::start(directory.clone(), recovery, origin(node));
+        let writer = JournalWriter::start(
+            directory.share(shared.config.fsync != Fsync::Always),
+            recovery,
+            origin(node),
+        );
         let writing = Writing {
             writer: writer.map_err(|error| directory.refusal(&error))?,
             group: JournalGroup::default(),
@@ -102,7 +106,7 @@ impl JournalKeeper {
 
     /// Removes the segments that these snapshots do not need. The newest has `base_bytes`.
     pub(super) fn prune(&self, snapshots: &[u64], base_bytes: u64) -> io::Result<()> {
-        let mut directory = self.directory.clone();
+        let mut directory = self.directory.share(false);
         let unneeded = JournalWriter::unneeded(&directory, snapshots);
         let outcome =
             unneeded.and_then(|all| all.into_iter().try_for_each(|it| directory.remove(it)));

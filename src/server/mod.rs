@@ -32,6 +32,7 @@ mod control_executor;
 mod control_mesh;
 pub mod core_message;
 mod core_state;
+mod direct_io;
 mod directory_lock;
 pub mod doorbell;
 mod executor;

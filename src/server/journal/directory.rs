@@ -6,6 +6,9 @@
 //! ```
 //!
 //! Nothing else in it is touched, so it can hold the snapshots too.
+//!
+//! Of a long write the whole pages go past the page cache, which would cost more CPU than all the rest of the log.
+//! Its two ends, and short writes, go through it, so a segment needs no padding.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufReader, Read, Seek};
@@ -13,18 +16,24 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::server::direct_io::{ALIGNMENT, Aligned, is_refusal, set_direct};
 use crate::server::directory_lock::lock;
 use ringlane_journal::JournalDisk;
 
 const PREFIX: &str = "log-";
 const READ_BYTES: usize = 64 << 10;
+/// Least and most bytes of a direct write.
+const DIRECT_BYTES_MIN: usize = 128 << 10;
+const DIRECT_BYTES_MAX: usize = 1 << 20;
 
 /// A directory of segments that this process has to itself.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(in crate::server) struct JournalDirectory {
     path: PathBuf,
     /// The segment that was written last.
-    current: Option<(u64, Arc<File>)>,
+    current: Option<(u64, File)>,
+    /// For direct writes, while these are wanted and the file system takes them.
+    aligned: Option<Aligned>,
     _lock: Arc<File>,
 }
 
@@ -41,12 +50,19 @@ impl JournalDirectory {
                 path.display()
             ),
         })?;
-        let directory = Self { path: path.to_owned(), current: None, _lock: Arc::new(lock) };
+        let directory =
+            Self { path: path.to_owned(), current: None, aligned: None, _lock: Arc::new(lock) };
         // After a sync has failed, the kernel may hold pages that it takes for written.
         if let Some(last) = directory.segments().map_err(|it| unusable(path, &it))?.pop() {
             forget_cached(&File::open(directory.path_of(last)).map_err(|it| unusable(path, &it))?);
         }
         Ok(directory)
+    }
+
+    /// The same directory. A direct write waits for the disk, so it is of no use if a sync follows at once.
+    pub(super) fn share(&self, writes_directly: bool) -> Self {
+        let aligned = writes_directly.then(|| Aligned::new(DIRECT_BYTES_MAX));
+        Self { path: self.path.clone(), current: None, aligned, _lock: self._lock.clone() }
     }
 
     /// The sentence for an error at the start.
@@ -66,9 +82,29 @@ impl JournalDirectory {
 
     fn file(&mut self, segment: u64) -> io::Result<&File> {
         if self.current.as_ref().is_none_or(|(number, _)| *number != segment) {
-            self.current = Some((segment, Arc::new(writing().open(self.path_of(segment))?)));
+            self.current = Some((segment, writing().open(self.path_of(segment))?));
         }
         Ok(&self.current.as_ref().expect("it was just opened").1)
+    }
+
+    /// Writes whole pages to the current segment.
+    fn write_pages(&mut self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        let (_, file) = self.current.as_ref().expect("it was just written to");
+        if let Some(aligned) = self.aligned.as_mut().filter(|_| set_direct(file, true)) {
+            let mut parts =
+                pages.chunks(DIRECT_BYTES_MAX).zip((offset..).step_by(DIRECT_BYTES_MAX));
+            let outcome = parts.try_for_each(|(part, offset)| {
+                let copy = &mut aligned.all()[..part.len()];
+                copy.copy_from_slice(part);
+                file.write_all_at(copy, offset)
+            });
+            set_direct(file, false);
+            if !outcome.as_ref().is_err_and(is_refusal) {
+                return outcome;
+            }
+        }
+        self.aligned = None;
+        file.write_all_at(pages, offset)
     }
 }
 
@@ -91,12 +127,19 @@ impl JournalDisk for JournalDirectory {
 
     fn create(&mut self, segment: u64) -> io::Result<()> {
         let file = writing().create(true).truncate(true).open(self.path_of(segment))?;
-        self.current = Some((segment, Arc::new(file)));
+        self.current = Some((segment, file));
         File::open(&self.path)?.sync_all()
     }
 
     fn write(&mut self, segment: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file(segment)?.write_all_at(bytes, offset)
+        if self.aligned.is_none() || bytes.len() < DIRECT_BYTES_MIN {
+            return self.file(segment)?.write_all_at(bytes, offset);
+        }
+        let (head, rest) = bytes.split_at(offset.wrapping_neg() as usize % ALIGNMENT);
+        let (pages, tail) = rest.split_at(rest.len() - rest.len() % ALIGNMENT);
+        self.file(segment)?.write_all_at(head, offset)?;
+        self.write_pages(offset + head.len() as u64, pages)?;
+        self.file(segment)?.write_all_at(tail, offset + (head.len() + pages.len()) as u64)
     }
 
     fn sync(&mut self, segment: u64) -> io::Result<()> {

@@ -9,10 +9,10 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{self, Receiver, Sender};
 
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
+use rustix::fs::{Advice, fadvise};
 
-/// Addresses, positions and lengths of direct I/O are multiples of this.
-const ALIGNMENT: usize = 4096;
+use crate::server::direct_io::{Aligned, is_refusal, set_direct};
+
 /// Bytes of a write: few, since the thread's CPU is taken while it prepares one.
 const WRITE_BYTES: usize = 256 << 10;
 /// Bytes of a read, and how many of them are ahead of their reader.
@@ -20,38 +20,6 @@ const READ_BYTES: usize = 1 << 20;
 const READS_AHEAD: usize = 4;
 /// Without direct I/O: after so many bytes the kernel is told to write and forget them.
 const CACHED_BYTES: u64 = 8 << 20;
-
-/// Memory that direct I/O accepts.
-#[derive(Debug, Default)]
-struct Aligned {
-    memory: Vec<u8>,
-    start: usize,
-    /// Bytes that are in use.
-    filled: usize,
-}
-
-impl Aligned {
-    fn new(bytes: usize) -> Self {
-        let mut memory = vec![0; bytes + ALIGNMENT];
-        let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        memory.truncate(start + bytes);
-        Self { memory, start, filled: 0 }
-    }
-
-    fn all(&mut self) -> &mut [u8] {
-        &mut self.memory[self.start..]
-    }
-}
-
-/// Switches direct I/O on or off. False if the file has none.
-fn set_direct(file: &File, is_direct: bool) -> bool {
-    fcntl_setfl(file, if is_direct { OFlags::DIRECT } else { OFlags::empty() }).is_ok()
-}
-
-/// Whether a file system that has accepted the flag refuses the transfer, as with larger sectors.
-fn is_refusal(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::InvalidInput
-}
 
 /// A new file that is written from its beginning to its end.
 #[derive(Debug)]
@@ -153,8 +121,8 @@ impl DirectReader {
                     }
                 };
                 let is_last = !matches!(outcome, Ok(1..));
-                if fill.send(outcome.map(|filled| Aligned { filled, ..buffer })).is_err() || is_last
-                {
+                buffer.filled = *outcome.as_ref().unwrap_or(&0);
+                if fill.send(outcome.map(|_| buffer)).is_err() || is_last {
                     return;
                 }
             }
@@ -183,6 +151,7 @@ impl Read for DirectReader {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::direct_io::ALIGNMENT;
 
     #[test]
     fn files_of_any_length_are_read_as_they_were_written() {
