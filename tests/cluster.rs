@@ -24,6 +24,8 @@ mod histories;
 mod live;
 #[path = "cluster/load.rs"]
 mod load;
+#[path = "cluster/logs.rs"]
+mod logs;
 #[path = "cluster/long_values.rs"]
 mod long_values;
 #[path = "cluster/membership.rs"]
@@ -42,6 +44,8 @@ mod restarts;
 mod sealed;
 #[path = "cluster/settings.rs"]
 mod settings;
+#[path = "support/steered_disk.rs"]
+mod steered_disk;
 #[path = "cluster/steering.rs"]
 mod steering;
 #[path = "cluster/topology.rs"]

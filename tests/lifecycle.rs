@@ -7,6 +7,8 @@ mod live;
 mod loading;
 #[path = "lifecycle/snapshots.rs"]
 mod snapshots;
+#[path = "support/steered_disk.rs"]
+mod steered_disk;
 #[allow(clippy::duplicate_mod, reason = "only its way to start other servers is used")]
 mod support;
 #[path = "lifecycle/transfers.rs"]

@@ -10,7 +10,7 @@ use crate::THREE_COPIES;
 use crate::deletions::{churn, each};
 use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
 
-const KEYS: u32 = 600;
+pub const KEYS: u32 = 600;
 
 /// A directory for the data of a test's nodes, removed when dropped.
 struct Disks(PathBuf);
@@ -54,11 +54,11 @@ impl Drop for Disks {
     }
 }
 
-fn strict<'f>(flags: &[&'f str]) -> Vec<&'f str> {
+pub fn strict<'f>(flags: &[&'f str]) -> Vec<&'f str> {
     [&THREE_COPIES[..], flags].concat()
 }
 
-fn set(node: &Node, keys: Range<u32>, value: &str) {
+pub fn set(node: &Node, keys: Range<u32>, value: &str) {
     let request = |key| format!("set key:{} 0 0 3\r\n{value}\r\n", keys.start + key);
     each(&mut node.client(), keys.len() as u32, request, "STORED\r\n");
 }
@@ -74,19 +74,19 @@ fn delete(node: &Node, keys: Range<u32>) {
 }
 
 /// Demands that keys have this value, or none.
-fn expect(node: &Node, keys: Range<u32>, value: Option<&str>) {
+pub fn expect(node: &Node, keys: Range<u32>, value: Option<&str>) {
     let answer = value.map_or("EN\r\n".into(), |value| format!("VA 3\r\n{value}\r\n"));
     let request = |key| format!("mg key:{} v\r\n", keys.start + key);
     each(&mut node.client(), keys.len() as u32, request, &answer);
 }
 
 /// Keys below 100 are deleted, and the next 100 get new values.
-fn change(node: &Node) {
+pub fn change(node: &Node) {
     delete(node, 0..100);
     set(node, 100..200, "new");
 }
 
-fn expect_changed(cluster: &Cluster) {
+pub fn expect_changed(cluster: &Cluster) {
     cluster.wait_ready();
     for node in cluster.up() {
         expect(node, 0..100, None);

@@ -3,68 +3,42 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::live::{self, Client, Server, http, resp};
 use super::scratch;
 use super::snapshots::{converse, fill, redis, run, several_cores, stop, text, value};
+use super::steered_disk::SteeredDisk;
 
-/// The directories of a node, and the disk of `faulty_disk.c` below its log.
-struct Scene(PathBuf);
+/// A node's disk, and what it has said.
+struct Scene(SteeredDisk);
 
 impl Scene {
     fn new(name: &str) -> Self {
-        let scene = Self(scratch(name));
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lifecycle/faulty_disk.c");
-        let mut compiler = Command::new("cc");
-        compiler.args(["-Wall", "-shared", "-fPIC", "-o"]).arg(scene.0.join("disk.so")).arg(source);
-        assert!(compiler.status().expect("Rust needs it to link").success());
-        scene
-    }
-
-    fn data(&self) -> PathBuf {
-        self.0.join("data")
+        Self(SteeredDisk::new(scratch(name)))
     }
 
     fn start(&self, fsync: &str, flags: &[&str]) -> Server {
-        let (data, here) = (self.data(), text(&self.0));
-        let (preload, steering) =
-            (format!("LD_PRELOAD={here}/disk.so"), format!("FAULTY_DISK={here}"));
+        let (data, prefix) = (self.0.data(), self.0.prefix());
         let usual = ["-m", "64", "-t", several_cores(), "--log-dir", text(&data), "--fsync", fsync];
-        let log = || Stdio::from(fs::File::create(self.0.join("said")).expect("it is writable"));
-        Server::start_by(&["env", &preload, &steering], &[&usual, flags].concat(), log)
+        let log = || Stdio::from(fs::File::create(self.file("said")).expect("it is writable"));
+        Server::start_by(&prefix.each_ref().map(String::as_str), &[&usual, flags].concat(), log)
     }
 
-    fn steer(&self, fault: &str, is_on: bool) {
-        let path = self.0.join(fault);
-        if is_on { fs::write(path, "") } else { fs::remove_file(path) }.expect("it is writable");
-    }
-
-    fn segments(&self) -> Vec<String> {
-        let names = fs::read_dir(self.data()).expect("it was created").flatten();
-        let mut names: Vec<_> =
-            names.map(|it| it.file_name().to_string_lossy().into_owned()).collect();
-        names.retain(|name| name.starts_with("log-0"));
-        names.sort();
-        names
-    }
-
-    /// Kills the node, and takes from its log what was not synced.
     fn cut_power(&self, server: Server) {
         drop(server);
-        for name in self.segments() {
-            let synced =
-                fs::metadata(self.0.join(format!("synced-{name}"))).map_or(0, |it| it.len());
-            let segment = fs::OpenOptions::new().write(true).open(self.data().join(name));
-            segment.and_then(|it| it.set_len(synced)).expect("it is writable");
-        }
+        self.0.lose_unsynced();
     }
 
     fn said(&self) -> String {
-        fs::read_to_string(self.0.join("said")).expect("it was created")
+        fs::read_to_string(self.file("said")).expect("it was created")
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.0.0.join(name)
     }
 }
 
@@ -216,7 +190,7 @@ fn transactions_under_load_and_rewrites_are_whole_after_a_cut_and_there_if_ackno
                     server.wait_for("rewrites", |it| {
                         info(it, "aof_rewrites").parse::<u32>().is_ok_and(|it| it > 2)
                     });
-                    assert_ne!(scene.segments()[0], "log-0000000001");
+                    assert_ne!(scene.0.segments()[0], "log-0000000001");
                 }
                 if round == 1 { drop(server) } else { scene.cut_power(server) }
             });
@@ -232,9 +206,9 @@ fn with_always_no_core_tells_of_a_write_before_it_is_synced() {
     // Most likely each core has some of the keys.
     for key in 0..8 {
         let mut client = server.connect();
-        scene.steer("slow", true);
+        scene.0.steer("slow", true);
         client.send(format!("set key{key} 0 0 1\r\nx\r\n").as_bytes());
-        server.wait_for("the sync", |_| scene.0.join("waiting").exists());
+        server.wait_for("the sync", |_| scene.file("waiting").exists());
         std::thread::sleep(Duration::from_millis(40));
         client.socket().set_nonblocking(true).expect("it is open");
         assert_eq!(
@@ -242,9 +216,9 @@ fn with_always_no_core_tells_of_a_write_before_it_is_synced() {
             Err(ErrorKind::WouldBlock)
         );
         client.socket().set_nonblocking(false).expect("it is open");
-        scene.steer("slow", false);
+        scene.0.steer("slow", false);
         assert_eq!(client.line(), "STORED");
-        scene.steer("waiting", false);
+        scene.0.steer("waiting", false);
     }
 }
 
@@ -252,7 +226,7 @@ fn with_always_no_core_tells_of_a_write_before_it_is_synced() {
 fn everysec_syncs_by_itself_and_a_slow_disk_holds_clients_back() {
     let scene = Scene::new("log-pressure");
     let server = scene.start("everysec", &["--log-rewrite-size", "1GiB"]);
-    scene.steer("slow", true);
+    scene.0.steer("slow", true);
     let (mut client, stored) = (server.connect(), AtomicU64::new(0));
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -261,26 +235,24 @@ fn everysec_syncs_by_itself_and_a_slow_disk_holds_clients_back() {
                 stored.fetch_add(1, Relaxed);
             }
         });
-        server.wait_for("the sync", |_| {
-            scene.0.join("waiting").exists() && stored.load(Relaxed) > 30
-        });
+        server
+            .wait_for("the sync", |_| scene.file("waiting").exists() && stored.load(Relaxed) > 30);
         std::thread::sleep(Duration::from_secs(1));
         let count = stored.load(Relaxed);
-        scene.steer("slow", false);
+        scene.0.steer("slow", false);
         assert!(count < 100, "{count} MB wait in memory");
     });
     converse(&server, &[("SET last 1", "+OK")]);
-    let segment = fs::File::open(scene.data().join("log-0000000001")).expect("it is there");
+    let segment = fs::File::open(scene.0.data().join("log-0000000001")).expect("it is there");
     server.wait_for("the last sync", |_| {
-        let synced =
-            fs::metadata(scene.0.join("synced-log-0000000001")).expect("it is there").len();
+        let synced = scene.0.synced("log-0000000001");
         let mut tail = [0; 40];
         segment.read_exact_at(&mut tail, synced - 40).is_ok()
             && tail.windows(4).any(|it| it == b"last")
     });
     scene.cut_power(server);
     converse(&scene.start("no", &[]), &[("GET last", "1"), ("STRLEN long", ":1000000")]);
-    fs::remove_dir_all(scene.data()).expect("it is large");
+    fs::remove_dir_all(scene.0.data()).expect("it is large");
 }
 
 /// Each protocol refuses writes, and reads go on.
@@ -306,6 +278,7 @@ fn assert_refusals(server: &Server, web: u16) {
         "RENAME kept a",
         "FLUSHALL",
         "SWAPDB 0 1",
+        "BLPOP queue 1",
         &many,
     ] {
         converse(server, &[(command, misconf), ("GET kept", "old")]);
@@ -315,6 +288,15 @@ fn assert_refusals(server: &Server, web: u16) {
         &[("MULTI", "+OK"), ("GET a", "+QUEUED"), ("DEL kept", "+QUEUED"), ("EXEC", misconf)],
     );
     converse(server, &[("MULTI", "+OK"), ("EXISTS kept", "+QUEUED"), ("EXEC", "*1")]);
+    converse(
+        server,
+        &[
+            ("MULTI", "+OK"),
+            ("RENAME kept a", "+QUEUED"),
+            ("FLUSHDB", "+QUEUED"),
+            ("EXEC", misconf),
+        ],
+    );
     assert_eq!(http::ask(&mut connect(web), "PUT /cache/kept", "", b"x").status, 507);
     // DELETE of memcached's binary protocol: a temporary failure.
     let mut client = server.connect();
@@ -333,8 +315,8 @@ fn a_full_or_failing_disk_refuses_writes_until_it_is_mended() {
             fsync,
             &["--admin", &format!("127.0.0.1:{admin}"), "--http-port", &web.to_string()],
         );
-        converse(&server, &[("SET kept old", "+OK")]);
-        scene.steer(fault, true);
+        converse(&server, &[("RPUSH queue a", ":1"), ("SET kept old", "+OK")]);
+        scene.0.steer(fault, true);
         let mut client = server.connect();
         assert!(send(&mut client, &["SET unsure 1"]));
         let answer = client.line_if_open();
@@ -353,7 +335,7 @@ fn a_full_or_failing_disk_refuses_writes_until_it_is_mended() {
         let metrics = http::ask(&mut connect(admin), "GET /metrics", "", b"").body;
         assert!(String::from_utf8_lossy(&metrics).contains("\nringlane_log_failing 1\n"));
         assert!(redis(&mut server.connect(), "SAVE").contains("cannot be written"));
-        scene.steer(fault, false);
+        scene.0.steer(fault, false);
         server.wait_for("the disk", |server| redis(&mut server.connect(), "SET kept new") == "+OK");
         if fsync == "always" {
             scene.cut_power(server)
@@ -380,12 +362,12 @@ fn the_log_makes_up_for_a_faulty_snapshot_and_nothing_older_than_a_hole_is_serve
     let lines: Vec<_> = (0..9).map(|_| client.line()).skip(2).step_by(2).collect();
     assert_eq!(lines, ["appendonly", "yes", "appendfsync", "always"]);
     scene.cut_power(server);
-    assert_eq!(scene.segments(), ["log-0000000002", "log-0000000003"]);
-    fs::remove_file(scene.data().join("snapshot-0000000002/core-0")).expect("it was saved");
+    assert_eq!(scene.0.segments(), ["log-0000000002", "log-0000000003"]);
+    fs::remove_file(scene.0.data().join("snapshot-0000000002/core-0")).expect("it was saved");
     let server = scene.start("always", &[]);
     converse(&server, &[("GET a", "2"), ("GET b", "1"), ("GET c", "1")]);
     scene.cut_power(server);
-    let (data, port) = (scene.data(), live::free_port().to_string());
+    let (data, port) = (scene.0.data(), live::free_port().to_string());
     let mut bytes = fs::read(data.join("log-0000000002")).expect("it is kept");
     bytes[110] ^= 1;
     fs::write(data.join("log-0000000002"), bytes).expect("it is writable");

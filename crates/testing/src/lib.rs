@@ -8,5 +8,6 @@ mod eviction;
 pub mod linearizability;
 pub mod map_store;
 pub mod node;
+pub mod power_cuts;
 pub mod shard_model;
 pub mod store_differential;

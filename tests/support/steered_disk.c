@@ -1,4 +1,4 @@
-// A disk for the log of writes that a test can steer, by files in the directory $FAULTY_DISK:
+// A disk for the log of writes that a test can steer, by files in the directory $STEERED_DISK:
 //
 //   full     writes fail with ENOSPC
 //   failing  syncs fail with EIO
@@ -28,7 +28,7 @@ static const char *segment(int fd, char path[4096]) {
 // Opens a file of the steering directory; -1 if it is not there.
 static int steering(const char *prefix, const char *name, int flags) {
     char path[4096];
-    snprintf(path, sizeof path, "%s/%s%s", getenv("FAULTY_DISK"), prefix, name);
+    snprintf(path, sizeof path, "%s/%s%s", getenv("STEERED_DISK"), prefix, name);
     return open(path, flags | O_WRONLY, 0600);
 }
 

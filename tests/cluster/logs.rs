@@ -1,0 +1,77 @@
+//! Nodes that log their writes under `--fsync always`: all lose their power, or some disks are slow or fail.
+
+use std::path::PathBuf;
+
+use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
+use crate::restarts::{KEYS, change, expect, expect_changed, set, strict};
+use crate::steered_disk::SteeredDisk;
+
+/// Three nodes with three copies of all keys, and their disks.
+fn cluster(name: &str) -> Option<(Cluster, Vec<SteeredDisk>)> {
+    let root = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("logs-{name}"));
+    let _ = std::fs::remove_dir_all(&root);
+    let disks: Vec<_> = (0..3).map(|at| SteeredDisk::new(root.join(at.to_string()))).collect();
+    let all = [(); 3].map(|()| loopback());
+    let join = all.map(|ip| format!("--join={ip}:{CLUSTER_PORT}"));
+    let node = |at: usize| {
+        let (data, prefix) =
+            (format!("--log-dir={}", disks[at].data().display()), disks[at].prefix());
+        let mut flags = strict(&["-m", "64", "-t", "1", "--fsync", "always", &data]);
+        flags.extend(join.iter().map(String::as_str));
+        Node::new_at(
+            all[at],
+            &prefix.each_ref().map(String::as_str),
+            &format!("n{at}"),
+            None,
+            &flags,
+        )
+    };
+    let cluster = Cluster::of((0..3).map(node).collect())?;
+    set(&cluster.nodes[0], 0..KEYS, "old");
+    Some((cluster, disks))
+}
+
+fn cut_power(cluster: &mut Cluster, disks: &[SteeredDisk]) {
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    disks.iter().for_each(SteeredDisk::lose_unsynced);
+    cluster.nodes.iter_mut().for_each(|node| _ = node.start());
+    cluster.wait_ready();
+}
+
+#[test]
+fn a_cluster_that_loses_its_power_has_all_acknowledged_writes_deletions_and_flushes() {
+    let Some((mut cluster, disks)) = cluster("power") else { return };
+    // One has a snapshot of the old values.
+    let mut client = cluster.nodes[1].client();
+    client.send(b"*1\r\n$4\r\nSAVE\r\n");
+    assert_eq!(client.line(), "+OK");
+    change(&cluster.nodes[0]);
+    assert_eq!(cluster.nodes[2].client().ask("ms chosen 1 E77\r\nx"), "HD");
+    cut_power(&mut cluster, &disks);
+    expect_changed(&cluster);
+    assert_eq!(cluster.nodes[1].client().ask("mg chosen c"), "HD c77");
+
+    assert_eq!(cluster.nodes[0].client().ask("flush_all"), "OK");
+    set(&cluster.nodes[0], 0..10, "new");
+    cut_power(&mut cluster, &disks);
+    for node in cluster.up() {
+        expect(node, 0..10, Some("new"));
+        expect(node, 10..KEYS, None);
+    }
+}
+
+#[test]
+fn a_replica_acknowledges_only_what_is_synced_and_stops_when_its_disk_fails() {
+    let Some((mut cluster, disks)) = cluster("disks") else { return };
+    let try_set = |node: &Node| node.client().ask("set key:0 0 0 3\r\nnew");
+    disks[1..].iter().for_each(|disk| disk.steer("slow", true));
+    assert!(try_set(&cluster.nodes[0]).starts_with("SERVER_ERROR"), "only one node has synced it");
+    disks[1].steer("slow", false);
+    wait_for("a quorum", || try_set(&cluster.nodes[0]) == "STORED");
+
+    disks[2].steer("failing", true);
+    disks[2].steer("slow", false);
+    wait_for("it to stop", || cluster.nodes[2].exit_code() == Some(1));
+    wait_for("the reason", || cluster.nodes[2].said().contains("could not be written"));
+    wait_for("the others", || try_set(&cluster.nodes[0]) == "STORED");
+}
