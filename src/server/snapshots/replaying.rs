@@ -61,7 +61,7 @@ impl Keeper {
         if self.config.is_strict && tally.left_out > 0 {
             let count = tally.left_out;
             return Err(format!(
-                "{count} changes in {path} exceed --memory, --max-item-size or --databases: raise that, or start \
+                "{count} changes in {path} exceed --memory or --max-item-size: raise that, or start \
                  without --snapshot-strict"
             ));
         }
