@@ -15,7 +15,7 @@ use crate::config::{Config, LogFormat};
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_engine::PrefixCounters;
-use ringlane_engine::{AskedKeys, Engine, EngineConfig};
+use ringlane_engine::{AskedKeys, Engine, EngineConfig, Service};
 use ringlane_pubsub::PubSub;
 use ringlane_types::hash::HashSecret;
 
@@ -403,9 +403,8 @@ fn run_core(
     let _ = started.send((core, Ok(())));
     drop(started);
     if snapshots.as_mut().is_none_or(|it| it.load(&mut engine, &node, &mut prefaulter)) {
-        if config.cluster.is_some() {
-            node.recovered.finish(&mut engine, node.clock.now());
-            node.control_bell().ring();
+        if engine.service() == Service::Full {
+            node.end_loading(&mut engine);
         }
         let parts = WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter };
         let mut engine = Worker::new(parts).run(&mut snapshots);

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 use crate::THREE_COPIES;
 use crate::deletions::{churn, each};
@@ -212,4 +213,23 @@ fn nodes_that_are_killed_return_with_their_memory_and_no_deleted_key() {
     cluster.nodes.iter_mut().for_each(|node| _ = node.start());
     expect_changed(&cluster);
     wait_until_said(&cluster.nodes[2], "took over");
+}
+
+#[test]
+fn a_member_tells_its_clients_that_it_is_loading_and_joins_afterwards() {
+    let disks = Disks::new("loading");
+    let Some(mut cluster) = disks.cluster(3, &strict(&["--snapshot-dir"])) else { return };
+    stop(&mut cluster, 2);
+    change(&cluster.nodes[0]);
+    // A pipe in the place of the file, so that the load lasts as long as the test wants.
+    let path = disks.0.join("n2/snapshot-0000000001/core-0");
+    let bytes = std::fs::read(&path).expect("it was saved");
+    std::fs::remove_file(&path).expect("it is ours");
+    assert!(Command::new("mkfifo").arg(&path).status().expect("it is installed").success());
+    assert!(cluster.nodes[2].start());
+    assert_eq!(cluster.nodes[2].client().ask("get key:0"), "SERVER_ERROR loading");
+    std::fs::write(&path, bytes).expect("the node reads it");
+    wait_until_said(&cluster.nodes[2], "loaded");
+    expect_changed(&cluster);
+    assert!(!cluster.nodes[2].said().contains("dropping"), "{}", cluster.nodes[2].said());
 }

@@ -17,8 +17,13 @@ impl Worker {
     ///
     /// It comes after the turn, which may have taken the doorbell's ring for an order.
     pub(super) fn save(&mut self, snapshots: &mut CoreSnapshots) -> bool {
+        let is_loading = |worker: &Self| worker.core.engine.service() != Service::Full;
+        let was_loading = is_loading(self);
         let saves = snapshots.take_orders(&mut self.core.engine, self.core.now);
-        if !saves && self.core.engine.service() == Service::Full {
+        if was_loading && !is_loading(self) {
+            self.core.node.end_loading(&mut self.core.engine);
+        }
+        if !saves && !is_loading(self) {
             return false;
         }
         // The answers of the turn do not wait for it.

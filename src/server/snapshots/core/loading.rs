@@ -1,7 +1,8 @@
 //! A core's part in loading: it turns batches of records into items.
 //!
 //! At first it does nothing else, and connections wait in the backlog: of a short start clients notice nothing. If it
-//! takes longer, the core begins its turns, loads a batch in each, and tells clients that it is loading.
+//! takes longer, the core begins its turns, loads a batch in each, and tells clients that it is loading. Other nodes
+//! ask nothing meanwhile: a node joins its cluster only when all is loaded.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
@@ -46,10 +47,8 @@ impl CoreSnapshots {
         } else {
             engine.set_service(Service::Refusals);
         }
-        // Other nodes must not be answered from a part of the items.
-        let is_clustered = node.config.cluster.is_some();
         let begun = std::time::Instant::now();
-        while engine.service() != Service::Full && (is_clustered || begun.elapsed() < PATIENCE) {
+        while engine.service() != Service::Full && begun.elapsed() < PATIENCE {
             let now = node.clock.now();
             if self.load_batch(engine, now) {
                 prefaulter.note_used(engine.shard.touched_bytes(), now);
