@@ -5,6 +5,7 @@
 //! layout     shown [u8; 16] | flush due [u64; 16]
 //! mark       length u32 | bytes
 //! flush      databases u16 | version u64, or 0
+//! clear
 //! gone       KEY | version of a tombstone u64, or 0                      KEY: database u8 | length u16 | bytes
 //! item       KEY | type u8 | marks u8 | version u64 | [flags u32] [deadline u64] [token u64] | length u32 | content
 //! amendment  KEY | [before u64] | after u64 | deadline u64 | marks u8 | function u16, or 0 | length u32 | arguments
@@ -27,6 +28,7 @@ const GONE: u8 = 5;
 const AMENDMENT: u8 = 6;
 const LATER_AMENDMENT: u8 = AMENDMENT | IS_LATER_PART;
 const ITEM: u8 = 7;
+const CLEAR: u8 = 8;
 const KIND: u8 = 0x0f;
 const IS_LATER_PART: u8 = 0x10;
 const HAS_FLAGS: u8 = 0x20;
@@ -49,6 +51,8 @@ pub enum JournalRecord<'b> {
     Mark(&'b [u8]),
     /// The core has flushed its part of these databases; in a cluster, up to a version.
     Flush(Databases, Option<u64>),
+    /// A node of a cluster drops all its data. Each core says so, before the node takes any again.
+    Clear,
     /// A key has changed.
     Key(Key<'b>, KeyState<'b>),
 }
@@ -183,6 +187,7 @@ impl<'b> JournalRecord<'b> {
                 out.put_u16(databases.to_bits());
                 out.put_u64(version.unwrap_or(0));
             }
+            Self::Clear => out.put_u8(CLEAR),
             Self::Key(key, KeyState::Gone(version)) => {
                 put_key(GONE, key, out);
                 out.put_u64(version.unwrap_or(0));
@@ -212,6 +217,7 @@ impl<'b> JournalRecord<'b> {
             LAYOUT => Self::Layout(layout(reader)?),
             MARK => Self::Mark(reader.long()?),
             FLUSH => Self::Flush(Databases::from_bits(reader.u16()?), version(reader)?),
+            CLEAR => Self::Clear,
             GONE => Self::Key(key(reader)?, KeyState::Gone(version(reader)?)),
             kind @ (AMENDMENT | LATER_AMENDMENT) => {
                 Self::Key(key(reader)?, KeyState::Amended(amendment(kind, reader)?))

@@ -110,13 +110,15 @@ impl Replaying {
                 let first =
                     databases.iter().filter(|it| version.is_some() || self.count_flush(*it));
                 let first = first.fold(Databases::NONE, Databases::with);
-                if version.is_none() && first == Databases::ALL {
-                    self.outcome.marks.clear();
-                }
                 let databases = first.iter().map(|it| self.translation[it.index()]);
                 let databases = databases.fold(Databases::NONE, Databases::with);
                 return (first != Databases::NONE)
                     .then_some(JournalRecord::Flush(databases, version));
+            }
+            // It is no transaction, so a segment may begin between two cores: they cannot be counted.
+            JournalRecord::Clear => {
+                self.outcome.marks.clear();
+                return Some(record);
             }
             JournalRecord::Turn { core, next_version } => {
                 self.core = core.into();
@@ -132,10 +134,6 @@ impl Replaying {
     }
 
     fn take_mark(&mut self, bytes: &[u8]) {
-        // It is about what has been flushed.
-        if self.flushes[self.core] != self.flushes_most {
-            return;
-        }
         self.outcome.marks.insert(self.core as u16, bytes.to_vec());
         let Some(marked) = self.marked.as_mut().filter(|it| self.core < it.len()) else { return };
         marked[self.core] = true;

@@ -177,7 +177,10 @@ impl Shard {
     /// Records a flush that is about to be made.
     pub(super) fn journal_flush(&mut self, databases: Databases, version: Option<u64>) {
         self.settle_journal();
-        self.add_to_journal(&JournalRecord::Flush(databases, version));
+        self.add_to_journal(&match version {
+            None if self.has_tombstones() => JournalRecord::Clear,
+            version => JournalRecord::Flush(databases, version),
+        });
         self.journal.iter_mut().for_each(|journal| journal.is_marked = false);
     }
 

@@ -15,7 +15,7 @@ use super::{LiveRecord, LoadOutcome, Shard};
 use ringlane_journal::{Amendment, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;
-use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::{Get, Operation, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -67,6 +67,8 @@ impl Shard {
                 (true, None) => self.clear_records(),
                 (false, _) => self.flush(databases),
             },
+            JournalRecord::Clear if self.has_tombstones() => self.clear_records(),
+            JournalRecord::Clear => self.flush(Databases::ALL),
             JournalRecord::Turn { .. } | JournalRecord::Layout(_) | JournalRecord::Mark(_) => {}
         }
         LoadOutcome::Done

@@ -1,5 +1,6 @@
 use super::*;
-use ringlane_journal::JournalFault;
+use ringlane_journal::{JournalFault, JournalRecord, KeyState};
+use ringlane_types::key::Key;
 
 /// Power cuts for each kind of disk: 10,000 in all.
 const LIVES: u64 = 25;
@@ -93,6 +94,36 @@ fn a_snapshot_counts_only_if_the_log_follows_it_without_a_gap() {
     assert_eq!(fault(2, 8, NOW), None);
     assert_eq!(fault(0, 99, NOW.after(Duration::from_secs(1))), None, "it is newer than the log");
     assert_eq!(JournalWriter::unneeded(&disk, &[8, 9]).expect("it can be read"), [1, 2]);
+}
+
+#[test]
+fn what_follows_a_clear_counts_even_if_its_core_has_cleared_before_the_segment() {
+    let disk = FaultyDisk::default();
+    let origin = SegmentOrigin { salt: 1, now: NOW };
+    let mut writer = JournalWriter::start(disk.clone(), &JournalRecovery::default(), origin)
+        .expect("it is sound");
+    let (mut queue, mut group) = <(JournalQueue, JournalGroup)>::default();
+    let tombstone =
+        JournalRecord::Key(Key { database: Database::FIRST, bytes: b"k" }, KeyState::Gone(Some(7)));
+    let turns = [
+        (1, JournalRecord::Mark(b"old")),
+        (1, JournalRecord::Clear),
+        (0, tombstone),
+        (0, JournalRecord::Mark(b"new")),
+    ];
+    for (core, record) in turns {
+        let mut records = Vec::new();
+        record.put(&mut records);
+        queue.append(&JournalTurn { core, records: &records, ..JournalTurn::default() });
+    }
+    queue.take(&mut group);
+    writer.add(&group);
+    writer.sync().expect("it is sound");
+    let plan = JournalRecovery::plan(&disk, None).expect("it can be read");
+    let mut expected = [JournalRecord::Clear, tombstone].into_iter();
+    let show = |change: &JournalRecord<'_>| assert_eq!(Some(*change), expected.next());
+    let replay = plan.replay(&disk, Default::default(), |_| true, show).expect("it was checked");
+    assert_eq!((replay.changes, replay.marks), (2, [(0, b"new".to_vec())].into()));
 }
 
 #[test]
