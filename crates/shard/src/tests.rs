@@ -103,20 +103,21 @@ fn what_copies_a_long_value_counts_as_work() {
         bench.shard.work() - before
     };
     let prepend = || Operation::Store(Store { mode: StoreMode::Prepend, ..Store::set(b"x") });
-    let bit = Arguments(b"$1\r\n3\r\n$1\r\n1\r\n");
-    let set_bit = || Operation::Call(Call::new(Function::SetBit, bit));
+    // A bit that stays as it is would be no change.
+    let (off, on) = (Arguments(b"$1\r\n3\r\n$1\r\n0\r\n"), Arguments(b"$1\r\n3\r\n$1\r\n1\r\n"));
+    let set_bit = |bit| Operation::Call(Call::new(Function::SetBit, bit));
     // The longest that is in one piece, so that all of it has to move.
     let value_bytes = bench.shard.slab.chunk_bytes_max() * 9 / 10;
     bench.set("k", &"v".repeat(value_bytes));
     let copied = work_of(&mut bench, prepend()) as usize;
     assert!(copied >= value_bytes / (4 << 10), "{copied} for {value_bytes} bytes");
-    assert!(work_of(&mut bench, set_bit()) < 10);
+    assert!(work_of(&mut bench, set_bit(off)) < 10);
     let item = match bench.run("k", Operation::Get(Get::default())) {
         Response::Hit(hit) => hit.item.expect("in this shard"),
         other => panic!("{other:?}"),
     };
     bench.shard.pin(item);
-    let copied = work_of(&mut bench, set_bit()) as usize;
+    let copied = work_of(&mut bench, set_bit(on)) as usize;
     assert!(copied >= value_bytes / 512, "{copied} for {value_bytes} bytes that are being sent");
     bench.shard.unpin(item);
 }
