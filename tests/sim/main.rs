@@ -139,6 +139,8 @@ fn promises_hold_when_nodes_return_with_data_of_any_age_and_the_power_fails() {
     println!("{count} seeds: {totals:?}");
     assert!(totals.acknowledged > count * 50 && totals.restored > count);
     assert!(totals.power_cuts > 0 && totals.crashes > 0);
+    // A node that had been cut off founded a second cluster, by what the others had said before.
+    run_seeds(4464, 1, with_data);
 }
 
 #[test]

@@ -19,8 +19,11 @@ use super::version::TieBreaker;
 use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
 };
-use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
+
+mod member_data;
+
+pub use member_data::MemberData;
 
 /// No cluster takes this many decisions; a roster that claims to be later is not followed.
 const EPOCH_MAX: u64 = 1 << 48;
@@ -55,42 +58,6 @@ pub struct RosterMember {
     pub link: SocketAddr,
     /// What it said of its data when this boot was added.
     pub data: MemberData,
-}
-
-/// How a member's data relates to its process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberData {
-    /// It ends with the process.
-    Volatile,
-    /// A later process may come back with it.
-    Kept,
-    /// This process has come with data, which may have missed deletions since then.
-    Restored(Instant),
-}
-
-impl MemberData {
-    /// That of the nodes which found a cluster anew: no data is newer than theirs together.
-    pub(crate) const FOUNDING: Self = Self::Restored(Instant::from_millis(u64::MAX));
-
-    fn write(self, out: &mut impl Writer) {
-        match self {
-            Self::Volatile => out.put_u8(0),
-            Self::Kept => out.put_u8(1),
-            Self::Restored(since) => {
-                out.put_u8(2);
-                out.put_u64(since.as_millis());
-            }
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
-        match reader.u8()? {
-            0 => Ok(Self::Volatile),
-            1 => Ok(Self::Kept),
-            2 => Ok(Self::Restored(Instant::from_millis(reader.u64()?))),
-            _ => Err(CodecError::Unknown),
-        }
-    }
 }
 
 impl RosterMember {
@@ -305,8 +272,15 @@ impl Roster {
     }
 
     /// Which of two histories of one cluster wins when they meet: the longer, then the larger.
-    /// Total; the nodes of the other one rejoin.
+    /// The nodes of the other one rejoin.
+    ///
+    /// Of two foundings with old data that name the same node, the smaller wins: the larger has not reached that node,
+    /// and so has never been able to answer.
     pub fn supersedes(&self, other: &Roster) -> bool {
+        let names = |it: &RosterMember| other.restored_after(None).any(|their| their.key == it.key);
+        if self.members.len() != other.members.len() && self.restored_after(None).any(names) {
+            return self.members.len() < other.members.len();
+        }
         let rank = |roster: &Roster| (roster.epoch, roster.members.len(), roster.digest);
         rank(self) > rank(other)
     }
@@ -532,6 +506,19 @@ pub(super) mod tests {
         {
             assert!(roster.satisfies(&change));
             assert_eq!(roster.with(&[change]), None);
+        }
+    }
+
+    #[test]
+    fn a_founding_with_old_data_gives_way_to_one_that_was_made_without_its_founder() {
+        let refounded = |ids: &[&str]| {
+            let founder = |id: &&str| RosterMember { data: MemberData::FOUNDING, ..member(id, 1) };
+            Roster::refounded(founder(&ids[0]), ids.iter().map(founder).collect(), 7, 1)
+        };
+        let (unheard, serving) = (refounded(&["a", "b", "c"]), refounded(&["b", "c"]));
+        assert!(serving.supersedes(&unheard) && !unheard.supersedes(&serving));
+        for lone in [Roster::initial(member("b", 2), 1), refounded(&["a"])] {
+            assert!(serving.supersedes(&lone) && !lone.supersedes(&serving));
         }
     }
 

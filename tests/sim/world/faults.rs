@@ -47,9 +47,8 @@ impl World {
                 self.trace(|| "the network is whole".into());
                 self.network.heal();
             }
-            // Where tombstones are lost, the data of too many might have to be dropped.
-            13 if !self.options.forgets_early && self.is_healthy() => self.cut_power(),
-            14 if !self.options.forgets_early && self.is_healthy() => self.restart_all(),
+            13 if self.may_stop_all() => self.cut_power(),
+            14 if self.may_stop_all() => self.restart_all(),
             6..8 | 15.. if spare > 0 && self.nodes[at].running && self.may_lose_one() => {
                 self.trace(|| format!("n{at} crashes"));
                 self.figures.crashes += 1;

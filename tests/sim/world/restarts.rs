@@ -46,6 +46,14 @@ impl World {
         }
     }
 
+    /// Whether the cluster would come back whole. That takes most of the nodes that `--join` lists; and where tombstones
+    /// are lost, the data of too many might have to be dropped.
+    pub(super) fn may_stop_all(&self) -> bool {
+        let listed = &self.nodes[..self.options.nodes];
+        let staying = listed.iter().filter(|node| !node.told_to_leave).count();
+        2 * staying > listed.len() && !self.options.forgets_early && self.is_healthy()
+    }
+
     /// All nodes end at once, and start again within seconds of each other, or much later.
     pub(super) fn cut_power(&mut self) {
         self.trace(|| "the power fails".into());

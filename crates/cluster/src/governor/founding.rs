@@ -102,7 +102,8 @@ impl Governor {
         let Some(mut founding) = self.founding.take() else { return };
         founding.obstacle = self.obstacle(now, founding.started).or_else(|| {
             let awaited = self.awaited_members(now, founding.started);
-            (!awaited.is_empty()).then_some(Obstacle::Unreturned(awaited))
+            let unreturned = (!awaited.is_empty()).then_some(Obstacle::Unreturned(awaited));
+            unreturned.or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard))
         });
         if founding.obstacle.is_some() {
             founding.ready_since = None;

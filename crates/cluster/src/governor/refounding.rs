@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Governor;
+use super::{Governor, Known, ROUND_PERIOD};
 use crate::flushed::Flushed;
 use crate::membership::JOIN_PERIOD;
 use crate::provenance::Provenance;
@@ -66,6 +66,16 @@ impl Governor {
         let others =
             others.filter(|(member, data)| self.is_boot_alive(member) && !data.is_ahead_of(now));
         Heritage::of(own.into_iter().chain(others).collect())
+    }
+
+    /// A living node that has not said lately that it has no cluster. It may have founded one while it was cut off, and
+    /// a second founding would cost one of the two its data.
+    pub(super) fn unheard_beside_data(&self, now: Instant) -> Option<Arc<str>> {
+        let is_unheard = |known: &&Known| {
+            let heard = self.rebalancing.status(known.identity.key).and_then(|status| status.heard);
+            heard.is_none_or(|heard| heard < known.since || now.since(heard) > 2 * ROUND_PERIOD)
+        };
+        self.heritage(now).and(self.living().find(is_unheard)).map(|it| it.identity.id.clone())
     }
 
     /// The former members that are waited for, by a node that was `started` then.

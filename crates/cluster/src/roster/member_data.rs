@@ -1,0 +1,40 @@
+//! What a roster says of a member's data, so that all members agree on who has come with old data.
+
+use ringlane_types::time::Instant;
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+/// How a member's data relates to its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberData {
+    /// It ends with the process.
+    Volatile,
+    /// A later process may come back with it.
+    Kept,
+    /// This process has come with data, which may have missed deletions since then.
+    Restored(Instant),
+}
+
+impl MemberData {
+    /// That of the nodes which found a cluster anew: no data is newer than theirs together.
+    pub(crate) const FOUNDING: Self = Self::Restored(Instant::from_millis(u64::MAX));
+
+    pub(super) fn write(self, out: &mut impl Writer) {
+        match self {
+            Self::Volatile => out.put_u8(0),
+            Self::Kept => out.put_u8(1),
+            Self::Restored(since) => {
+                out.put_u8(2);
+                out.put_u64(since.as_millis());
+            }
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        match reader.u8()? {
+            0 => Ok(Self::Volatile),
+            1 => Ok(Self::Kept),
+            2 => Ok(Self::Restored(Instant::from_millis(reader.u64()?))),
+            _ => Err(CodecError::Unknown),
+        }
+    }
+}
