@@ -24,6 +24,7 @@ use ringlane_cluster::governor::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::peers::BreakerChange;
+use ringlane_engine::Service;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
@@ -151,7 +152,8 @@ impl CoreCluster {
 
     /// Tells the governor what it has to know of this core's keys, once a second.
     pub(in crate::server) fn report_keys(&mut self, core: &CoreState, mesh: &mut Mesh) {
-        if core.now < self.report_at {
+        // Tombstones that find no room while they are loaded are old ones: the provenance accounts for them.
+        if core.now < self.report_at || core.engine.service() != Service::Full {
             return;
         }
         self.report_at = core.now.after(Duration::from_secs(1));
