@@ -9,7 +9,7 @@ use ringlane::config::SnapshotConfig;
 use ringlane::server::snapshots::directory::{self, Generation};
 use ringlane_snapshot::{FORMAT_VERSION, SnapshotManifest, SnapshotOrigin};
 use ringlane_types::ValueType;
-use ringlane_types::time::Instant;
+use ringlane_types::time::{Deadline, Instant};
 
 use super::CliError;
 use super::asking::Asker;
@@ -183,6 +183,8 @@ fn inspect(generation: &Generation) -> Result<String, String> {
                 match record.item {
                     _ if number < file.summary.flushed[stored] => void += 1,
                     None => deletions += 1,
+                    // A cluster's tombstone.
+                    Some(item) if item.deadline == Deadline::PAST => {}
                     Some(item) => {
                         let kind = (
                             manifest.files[0].summary.shown[stored].number(),
