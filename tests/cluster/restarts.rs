@@ -186,7 +186,8 @@ fn a_rolling_restart_keeps_the_only_copies_and_no_deleted_key() {
 #[test]
 fn a_cluster_that_is_stopped_node_by_node_waits_for_its_data_and_has_it_all() {
     let disks = Disks::new("whole");
-    let Some(mut cluster) = disks.cluster(5, &strict(&["--snapshot-dir"])) else { return };
+    let flags = strict(&["--snapshot-dir", "--leave-timeout", "8s"]);
+    let Some(mut cluster) = disks.cluster(5, &flags) else { return };
     assert_eq!(cluster.nodes[0].client().ask("ms chosen 1 E77\r\nx"), "HD");
     (0..3).for_each(|at| stop(&mut cluster, at));
     change(&cluster.nodes[3]);
