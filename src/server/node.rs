@@ -27,6 +27,7 @@ use crate::stats::ClusterView;
 use crate::stats::persistence::SnapshotStatus;
 use crate::stats::slot_map::SlotMap;
 use ringlane_cluster::identity::Boot;
+use ringlane_engine::Engine;
 use ringlane_protocol::Protocols;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_types::key_event::KeyspaceEvents;
@@ -170,6 +171,14 @@ impl Node {
             owes_goodbye: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             superseded_by: OnceLock::new(),
+        }
+    }
+
+    /// A core has loaded all that it will. After the last one the node may join its cluster, if it has one.
+    pub(super) fn end_loading(&self, engine: &mut Engine) {
+        if self.config.cluster.is_some() {
+            self.recovered.finish(engine, self.clock.now());
+            self.control_bell().ring();
         }
     }
 

@@ -5,7 +5,6 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-use super::node::Node;
 use ringlane_cluster::provenance::Provenance;
 use ringlane_engine::Engine;
 use ringlane_types::time::Instant;
@@ -21,16 +20,6 @@ struct State {
     /// Why the data cannot be used in any cluster.
     fault: Option<&'static str>,
     cores_done: usize,
-}
-
-impl Node {
-    /// A core has loaded all that it will. After the last one the node may join its cluster, if it has one.
-    pub(super) fn end_loading(&self, engine: &mut Engine) {
-        if self.config.cluster.is_some() {
-            self.recovered.finish(engine, self.clock.now());
-            self.control_bell().ring();
-        }
-    }
 }
 
 impl Recovered {
@@ -60,7 +49,7 @@ impl Recovered {
     }
 
     /// Hands a core the provenance of what it has loaded. It drops that if it cannot be used.
-    fn finish(&self, engine: &mut Engine, now: Instant) {
+    pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
         let mut state = self.state();
         let State { provenance, fault, cores_done } = &mut *state;
         if *cores_done == 0 && provenance.as_ref().is_some_and(|it| it.is_ahead_of(now)) {
