@@ -54,9 +54,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         lock_memory: settings.lock_memory.unwrap_or(false),
         item_bytes_max,
         eviction: eviction(&settings)?,
-        databases: settings
-            .databases
-            .map_or(Database::COUNT_MAX as u8, |count| u8::try_from(count.0).unwrap_or(u8::MAX)),
+        databases: databases(&settings),
         default_ttl: settings.default_ttl.map(|ttl| ttl.0),
         connections_max: settings.max_connections.map_or(CONNECTIONS_MAX, |count| count.0),
         redis_connections_max: settings.redis_connections.map(|count| count.0),
@@ -101,6 +99,12 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
     notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
     Ok(Resolution { config, notes })
+}
+
+/// A number that is far too high stays too high, for the check to say so.
+fn databases(settings: &Settings) -> u8 {
+    let given = settings.databases.map(|count| u8::try_from(count.0).unwrap_or(u8::MAX));
+    given.unwrap_or(Database::COUNT_MAX as u8)
 }
 
 fn unix_socket(settings: &Settings) -> Option<UnixSocket> {

@@ -220,14 +220,7 @@ impl Governor {
         }
         match event {
             GovernorEvent::Start => self.start(now, effects),
-            GovernorEvent::Tick => {
-                self.gossip(MembershipEvent::Tick, now, effects);
-                self.agree(ConsensusEvent::Tick, now, effects);
-                self.probe_after_link_loss(now, effects);
-                if self.round_at <= now {
-                    self.round(now, effects);
-                }
-            }
+            GovernorEvent::Tick => self.tick(now, effects),
             GovernorEvent::Datagram { from, bytes } => {
                 self.gossip(MembershipEvent::Datagram { from, bytes }, now, effects);
             }
@@ -285,6 +278,15 @@ impl Governor {
                 self.gossip(MembershipEvent::Leave, now, effects);
                 self.ended = true;
             }
+        }
+    }
+
+    fn tick(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
+        self.gossip(MembershipEvent::Tick, now, effects);
+        self.agree(ConsensusEvent::Tick, now, effects);
+        self.probe_after_link_loss(now, effects);
+        if self.round_at <= now {
+            self.round(now, effects);
         }
     }
 

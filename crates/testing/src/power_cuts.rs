@@ -92,9 +92,12 @@ struct Process {
     /// The items at each whole position.
     history: Vec<(u64, Items)>,
     is_failing: bool,
-    /// A snapshot under way, with the records of each core and whether there are more.
-    saving: Option<(JournalBase, Vec<(Vec<u8>, bool)>)>,
+    /// A snapshot under way.
+    saving: Option<(JournalBase, Vec<CoreRecords>)>,
 }
+
+/// What a core has saved so far, and whether there is more.
+type CoreRecords = (Vec<u8>, bool);
 
 impl Process {
     fn begin(

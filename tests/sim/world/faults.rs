@@ -26,6 +26,18 @@ impl World {
         self.tell(at, GovernorEvent::SetQuorums(write, read));
     }
 
+    fn crash_and_restart(&mut self, at: usize) {
+        self.trace(|| format!("n{at} crashes"));
+        self.figures.crashes += 1;
+        self.figures.crashes_beyond += u64::from(!self.is_healthy());
+        self.end(at);
+        self.tear_journals(at);
+        // Long enough to be replaced, if nodes are.
+        let away_max = if self.options.replace_after.is_some() { 45_000 } else { 15_000 };
+        let after = Duration::from_millis(self.random.random_range(100..away_max));
+        self.schedule(at, after, Happening::Restart);
+    }
+
     /// One fault, and when the next one is due.
     pub(super) fn fault(&mut self) {
         let pause = self.random.random_range(500..5000);
@@ -50,15 +62,7 @@ impl World {
             13 if self.may_stop_all() => self.cut_power(),
             14 if self.may_stop_all() => self.restart_all(),
             6..8 | 15.. if spare > 0 && self.nodes[at].running && self.may_lose_one() => {
-                self.trace(|| format!("n{at} crashes"));
-                self.figures.crashes += 1;
-                self.figures.crashes_beyond += u64::from(!self.is_healthy());
-                self.end(at);
-                self.tear_journals(at);
-                // Long enough to be replaced, if nodes are.
-                let away_max = if self.options.replace_after.is_some() { 45_000 } else { 15_000 };
-                let after = Duration::from_millis(self.random.random_range(100..away_max));
-                self.schedule(at, after, Happening::Restart);
+                self.crash_and_restart(at);
             }
             8 => {
                 let millis = self.random.random_range(100..12_000);

@@ -35,8 +35,7 @@ pub fn memory_layout() -> u64 {
     for key in [3, 7, 16, 40, 130, 600].map(|bytes| &key[..bytes]) {
         let hash = KeyHash::of(key, &secret).in_database(Database::from_bits(5));
         facts.extend(
-            [hash.tag().into(), hash.bucket_bits().into(), core_of(key, 1, u32::MAX)]
-                .map(u64::from),
+            [hash.tag().into(), hash.bucket_bits(), core_of(key, 1, u32::MAX)].map(u64::from),
         );
     }
     let bytes: Vec<u8> = facts.iter().flat_map(|fact| fact.to_le_bytes()).collect();

@@ -12,6 +12,30 @@ use crate::{Answer, Step};
 use ringlane_types::call::{self, Arguments};
 use ringlane_types::users::{Credentials, DEFAULT_USER};
 
+impl<'b> Invocation<'b, '_> {
+    /// Answers COMMAND, or a subcommand of it.
+    fn about_commands(self) -> Decoded<'b> {
+        let words = self.few_arguments()?;
+        Ok(match self.command {
+            RespCommand::CommandGetKeys => {
+                let keys = introspection::keys_of(words)?;
+                self.data(|answer| {
+                    answer.list(keys.len());
+                    keys.iter().for_each(|key| answer.bytes(key));
+                })
+            }
+            RespCommand::CommandList => {
+                let commands = introspection::listed(words)?;
+                self.data(|answer| {
+                    answer.list(commands.len());
+                    commands.iter().for_each(|command| introspection::name(*command, answer));
+                })
+            }
+            command => self.data(|answer| introspection::describe(command, words, answer)),
+        })
+    }
+}
+
 impl RespDecoder {
     /// Performs a command of the category `connection`.
     pub(super) fn connection<'b>(&mut self, call: Invocation<'b, '_>) -> Decoded<'b> {
@@ -75,24 +99,9 @@ impl RespDecoder {
                 answer.bytes((millis / 1000).to_string().as_bytes());
                 answer.bytes((millis % 1000 * 1000).to_string().as_bytes());
             })),
-            CommandGetKeys => {
-                let keys = introspection::keys_of(call.few_arguments()?)?;
-                Ok(call.data(|answer| {
-                    answer.list(keys.len());
-                    keys.iter().for_each(|key| answer.bytes(key));
-                }))
-            }
             ClientHelp | CommandHelp => call.on_node(),
-            CommandList => {
-                let commands = introspection::listed(arguments)?;
-                Ok(call.data(|answer| {
-                    answer.list(commands.len());
-                    commands.iter().for_each(|command| introspection::name(*command, answer));
-                }))
-            }
-            Command | CommandCount | CommandInfo | CommandDocs => {
-                let names = call.few_arguments()?;
-                Ok(call.data(|answer| introspection::describe(command, names, answer)))
+            Command | CommandCount | CommandDocs | CommandGetKeys | CommandInfo | CommandList => {
+                call.about_commands()
             }
             _ => unreachable!("{command:?} is not about the connection"),
         }
