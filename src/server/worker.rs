@@ -586,7 +586,10 @@ impl Worker {
         if self.clearance() != Clearance::Later {
             self.sending.send(&mut self.core, &mut self.net);
         }
-        self.core.connections.count() == 0 || self.core.node.stopping_for() > Duration::from_secs(4)
+        let is_late = self.core.node.stopping_for() > Duration::from_secs(4);
+        // A collection that a long command has changed in part could not be saved.
+        (self.core.connections.count() == 0 || is_late)
+            && self.core.engine.unfinished_keys().next().is_none()
     }
 }
 

@@ -205,6 +205,24 @@ fn of_a_faulty_snapshot_nothing_is_served_and_the_one_before_is_loaded() {
 }
 
 #[test]
+fn a_node_that_stops_ends_the_long_command_that_it_has_begun() {
+    let directory = scratch("half-changed");
+    let server = start(&directory, &["--connection-memory", "512MiB"]);
+    converse(&server, &[("SADD big keep", ":1")]);
+    let members: Vec<_> = (0..8000).map(|number| format!("m{number}")).collect();
+    let command =
+        |name: &str| resp::command(&[&[name.to_owned(), "big".into()], &members[..]].concat());
+    let commands = [command("SADD"), command("SREM")].concat();
+    let mut clients: Vec<_> = (0..60).map(|_| server.connect()).collect();
+    clients.iter_mut().for_each(|client| client.send(&commands));
+    server.signal("TERM");
+    // Their commands go on without them.
+    drop(clients);
+    assert_eq!(server.ended().code(), Some(0));
+    converse(&start(&directory, &[]), &[("SISMEMBER big keep", ":1")]);
+}
+
+#[test]
 fn what_goes_while_a_snapshot_is_taken_does_not_come_back_after_a_crash() {
     let directory = scratch("meanwhile");
     let server = start(&directory, &["-t", several_cores(), "--snapshot-rate", "2MiB"]);
