@@ -33,6 +33,7 @@ impl Bound<'_> {
             Bound::Start => return (0, set.start()),
             Bound::End => return (set.count(), set.end()),
             Bound::Score(score, _) | Bound::Member(score, _) => Some(score_order(*score)),
+            Bound::Name(..) if has_several_scores(set, memory) => return self.bisect(set, memory),
             Bound::Name(..) => None,
         };
         let is_block_before = |block: u64| match block.cmp(&order?) {
@@ -40,6 +41,20 @@ impl Bound<'_> {
             other => Some(other == Ordering::Less),
         };
         set.rank(memory, is_block_before, |element| self.is_behind(element))
+    }
+
+    /// The same by ranks alone. Among several scores names are in no order, so the outcome is arbitrary, as in Redis.
+    /// But it must not depend on where blocks end: they end elsewhere when a log is replayed.
+    fn bisect(&self, set: &Sequence, memory: &impl Memory) -> (usize, Cursor) {
+        let (mut low, mut high) = (0, set.count());
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.is_behind(set.at_index(middle, memory)) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        (low, set.seek(low, memory))
     }
 
     fn is_behind(&self, element: &[u8]) -> bool {
@@ -59,6 +74,11 @@ impl Bound<'_> {
         };
         order.is_lt()
     }
+}
+
+fn has_several_scores(set: &Sequence, memory: &impl Memory) -> bool {
+    let score_at = |rank| score_order(score(set.at_index(rank, memory)));
+    set.count() > 1 && score_at(0) != score_at(set.count() - 1)
 }
 
 /// By what a part is chosen.

@@ -162,6 +162,12 @@ impl Sequence {
         Cursor { place, at }
     }
 
+    /// The bytes that begin with element number `index`.
+    pub(crate) fn at_index<'m>(&'m self, index: usize, memory: &'m impl Memory) -> &'m [u8] {
+        let Cursor { place, at } = self.seek(index, memory);
+        &self.elements(place, memory)[at..]
+    }
+
     /// The number of elements that are before a certain point, and where that is. `is_before` tells that of an
     /// element; `is_block_before` of a whole block's first one by its order, unless that does not suffice.
     pub(crate) fn rank(
