@@ -60,6 +60,11 @@ impl<'m> LoadSelection<'m> {
         Self { manifest, databases, now, line }
     }
 
+    /// The same if a log follows, which knows better what has become of delayed flushes: they void nothing.
+    pub fn before_log(self) -> Self {
+        Self { now: Instant::default(), ..self }
+    }
+
     /// Judges the record that follows `number` others in the file of `core`.
     #[inline]
     pub fn judge(&self, core: usize, number: u64, record: &SavedRecord<'_>) -> LoadVerdict {

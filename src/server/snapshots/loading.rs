@@ -84,12 +84,13 @@ impl Keeper {
             return Err(format!("{path} is {} s old, more than --snapshot-max-age", age.as_secs()));
         }
         let (config, begun) = (&node.config, Instant::now());
+        let selection = LoadSelection::new(&manifest, config.memory_bytes, config.databases, now);
         let reading = Reading {
             node,
             hash_seed,
             generation,
             manifest: &manifest,
-            selection: LoadSelection::new(&manifest, config.memory_bytes, config.databases, now),
+            selection: if config.journal.is_some() { selection.before_log() } else { selection },
             next_file: AtomicUsize::new(0),
             bytes_read: AtomicU64::new(0),
             left_out: AtomicU64::new(0),

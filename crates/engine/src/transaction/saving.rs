@@ -59,9 +59,9 @@ impl Engine {
     pub fn load_flushes(&mut self, first_core: &CoreSummary, chosen: Instant) {
         for (database, due) in Database::all().zip(first_core.flush_due) {
             if self.config.core == 0 && !due.is_never() && !due.is_past(chosen) {
-                self.transactions
-                    .noted_flushes
-                    .insert(database, Instant::from_millis(due.as_millis()));
+                // One that a client has asked for meanwhile is the later word.
+                let due = Instant::from_millis(due.as_millis());
+                self.transactions.noted_flushes.entry(database).or_insert(due);
             }
         }
         self.keep_notes();
