@@ -3,6 +3,7 @@
 use super::item::{self, BINARY_KEY, Head, STALE, WON};
 use super::store::{Content, Put};
 use super::{Entry, Shard};
+use ringlane_types::ValueType;
 use ringlane_types::request::{Delete, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -61,7 +62,9 @@ impl Shard {
             Some(deadline) => item = self.set_deadline(request.hash, head, deadline, now).item,
             None => {}
         }
-        let version = self.cas_or_next(delete.cas);
+        // The versions of a collection only rise: the log tells by them which commands a snapshot has seen.
+        let is_string = self.type_of(&Head::read(self.slab.memory(), item)) == ValueType::String;
+        let version = self.cas_or_next(delete.cas.filter(|_| is_string));
         let memory = self.slab.memory_mut();
         let marks = Head::read(memory, item).marks;
         item::set_marks(memory, item, marks & !WON | STALE);
