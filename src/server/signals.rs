@@ -5,14 +5,14 @@
 //! | SIGTERM, SIGINT, SIGUSR1 | the node leaves its cluster and stops; a second signal skips the wait for other nodes. SIGUSR1 is memcached's graceful stop |
 //! | SIGHUP | the configuration file, the users of `--auth-file` and the TLS files are read again |
 //! | SIGUSR2 | a snapshot is taken; without `--snapshot-dir` only a log line |
-//! | SIGPIPE | ignored by Rust's runtime |
+//! | SIGPIPE, SIGXFSZ | ignored |
 //! | SIGQUIT | the kernel's default: the process ends at once with a core dump, its purpose |
 
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ};
 use signal_hook::iterator;
 use signal_hook::low_level::signal_name;
 
@@ -50,6 +50,8 @@ impl Signals {
     /// # Errors
     /// If the process has no file descriptors left.
     pub fn install() -> io::Result<Self> {
+        // With a handler, a write beyond `ulimit -f` fails like one to a full disk.
+        signal_hook::flag::register(SIGXFSZ, Arc::default())?;
         iterator::Signals::new(HANDLED.map(|(signal, _)| signal)).map(|it| Self(it, None))
     }
 
