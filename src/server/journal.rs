@@ -16,7 +16,7 @@ use ringlane_journal::{JournalDisk, JournalGroup, JournalRecovery, JournalWriter
 
 mod directory;
 
-pub(super) use directory::JournalDirectory;
+pub(super) use directory::{JournalDirectory, has_log};
 
 /// Longest wait of a record for its write, while the disk keeps up.
 const WRITE_EVERY: Duration = Duration::from_millis(20);

@@ -271,6 +271,7 @@ fn start_cores(
     let secret = draw_secret().map_err(ServerError::Random)?;
     let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
     let (keeper, mut snapshots) = Keeper::open(&config).map_err(ServerError::Snapshot)?;
+    let hash_seed = keeper.as_ref().map_or(hash_seed, |keeper| keeper.lasting_seed(hash_seed));
     let Beginning { hash_seed, hash_secret, memory, cores: mut memories } =
         warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);

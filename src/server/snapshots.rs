@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
-use super::journal::{JournalDirectory, JournalKeeper};
+use super::journal::{JournalDirectory, JournalKeeper, has_log};
 use super::node::Node;
 use super::prefault;
 use super::shared_snapshots::SharedSnapshots;
@@ -64,6 +64,12 @@ impl Keeper {
         let journal_directory = journal_directory.transpose()?;
         let Some(config) = &config.snapshots else { return Ok(Default::default()) };
         let directory = SnapshotDirectory::take(&config.directory)?;
+        if journal_directory.is_none() && has_log(&config.directory) {
+            log::warn!(kind = "log";
+                "{} has a log of writes, which is not read without --log-dir: what was changed after the last snapshot is back as it was",
+                config.directory.display()
+            );
+        }
         let (serves, serving) = mpsc::channel();
         let (orders, cores): (_, Vec<_>) =
             (0..cores).map(|_| CoreSnapshots::new(serves.clone())).unzip();
@@ -71,6 +77,12 @@ impl Keeper {
         let keeper =
             Self { config, directory, hash_seed: 0, orders, serving, journal_directory, journal };
         Ok((Some(keeper), cores.into_iter()))
+    }
+
+    /// The hash seed of earlier processes with this directory, or else `fresh`. With it and as many cores, each core
+    /// gets the keys that it had: so all that has fitted fits again.
+    pub(super) fn lasting_seed(&self, fresh: u64) -> u64 {
+        self.directory.lasting_seed(fresh)
     }
 
     /// Loads the newest snapshot that is sound and lets the cores serve. From then on a thread takes snapshots; it

@@ -58,6 +58,80 @@ fn send(client: &mut Client, commands: &[&str]) -> bool {
 }
 
 #[test]
+fn a_range_of_names_among_several_scores_is_replayed_as_it_was_removed() {
+    let scene = Scene::new("log-lex");
+    let server = scene.start("always", &[]);
+    let members: String =
+        (0..3000).map(|number| format!(" {} m{number}", number * 7919 % 3001)).collect();
+    converse(&server, &[(&format!("ZADD z{members}"), ":3000"), ("SAVE", "+OK")]);
+    let mut client = server.connect();
+    for range in ["[m1 [m3", "[m4 [m6", "(m7 +"] {
+        redis(&mut client, &format!("ZREMRANGEBYLEX z {range}"));
+    }
+    let left = redis(&mut client, "ZCARD z");
+    scene.cut_power(server);
+    converse(&scene.start("always", &[]), &[("ZCARD z", &left)]);
+}
+
+#[test]
+fn a_delayed_flush_of_the_snapshot_counts_as_the_log_has_left_it() {
+    let scene = Scene::new("log-flush");
+    let server = scene.start("always", &[]);
+    let mut client = server.connect();
+    client.store("key", b"v");
+    assert_eq!(client.ask("flush_all 3"), "OK");
+    converse(&server, &[("SAVE", "+OK")]);
+    assert_eq!(client.ask("flush_all 1000"), "OK");
+    // On a very slow machine the first one has come.
+    let expected = client.fetch("key");
+    scene.cut_power(server);
+    std::thread::sleep(Duration::from_millis(3100));
+    let server = scene.start("always", &[]);
+    let mut client = server.connect();
+    assert_eq!(client.fetch("key"), expected);
+
+    assert_eq!(client.ask("flush_all 2"), "OK");
+    converse(&server, &[("SAVE", "+OK")]);
+    scene.cut_power(server);
+    std::thread::sleep(Duration::from_millis(2100));
+    let server = scene.start("always", &[]);
+    assert_eq!(server.connect().fetch("key"), None);
+}
+
+#[test]
+fn a_client_chooses_no_version_for_a_collection() {
+    let server = Server::start(&["-m", "64"]);
+    converse(&server, &[("RPUSH list a", ":1")]);
+    let mut client = server.connect();
+    assert_eq!(client.ask("md list I E77"), "HD");
+    assert_eq!(client.ask("md list C77"), "EX");
+}
+
+#[test]
+fn a_full_node_that_evicts_nothing_has_room_for_its_own_items_again() {
+    let scene = Scene::new("log-full-memory");
+    let flags = ["--eviction", "none", "--snapshot-strict"];
+    let server = scene.start("always", &flags);
+    fill_until_refused(&server);
+    let items = server.stat("curr_items");
+    scene.cut_power(server);
+    let server = scene.start("always", &flags);
+    assert_eq!(server.stat("curr_items"), items);
+    stop(server);
+    let (data, dump) = (scene.0.data(), "tests/lifecycle/valkey-9.rdb");
+    let (code, said) = run(&["snapshot", "import", text(&data), "--rdb", dump]);
+    assert!(code == Some(1) && said.contains("has a log of writes"), "{said}");
+}
+
+/// Fills every core of a node of 64 MiB.
+fn fill_until_refused(server: &Server) {
+    let mut client = server.connect();
+    let answers: Vec<_> =
+        (0..1500).map(|key| client.try_store(&format!("key{key}"), &[b'v'; 60_000])).collect();
+    assert!(answers[1400..].iter().all(|answer| answer.starts_with("SERVER_ERROR")));
+}
+
+#[test]
 fn writes_of_every_kind_survive_power_cuts_with_other_cores_and_with_snapshots() {
     let scene = Scene::new("log-kinds");
     let web = live::free_port();

@@ -26,6 +26,14 @@ const READ_BYTES: usize = 64 << 10;
 const DIRECT_BYTES_MIN: usize = 128 << 10;
 const DIRECT_BYTES_MAX: usize = 1 << 20;
 
+/// Whether a directory holds a log.
+pub(in crate::server) fn has_log(path: &Path) -> bool {
+    let is_segment =
+        |name: &str| name.strip_prefix(PREFIX).is_some_and(|it| it.parse::<u64>().is_ok());
+    let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().to_str().is_some_and(is_segment))
+}
+
 /// A directory of segments that this process has to itself.
 #[derive(Debug)]
 pub(in crate::server) struct JournalDirectory {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::direct::DirectWriter;
 use super::directory::{self, SnapshotDirectory};
 use super::saving::write_manifest;
+use crate::server::journal::has_log;
 use crate::server::random_seed;
 use ringlane_snapshot::{
     BatchWriter, CoreSummary, SavedRecord, SnapshotCompression, SnapshotManifest, SnapshotOrigin,
@@ -33,6 +34,12 @@ impl SnapshotBuilder {
     /// Here and below, a sentence that says why it cannot be written.
     pub fn new(path: &Path) -> Result<Self, String> {
         let (directory, id) = (SnapshotDirectory::take(path)?, random_seed());
+        if has_log(path) {
+            let path = path.display();
+            return Err(format!(
+                "{path} has a log of writes, which belongs to other items: remove its files log-*, or name another directory"
+            ));
+        }
         let unfinished = directory.begin().map_err(|error| unwritable(path, &error))?;
         let writer = directory::create(&unfinished.join(directory::core_file(0)))
             .and_then(|it| {

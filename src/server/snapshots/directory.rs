@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! lock                          locked by the node that uses the directory
+//! seed                          of the hash that gives keys their cores
 //! snapshot-0000000007/          a whole one: manifest, core-0, core-1, ...; the highest number is the newest
 //! unfinished/                   one that is being written or removed
 //! ```
@@ -10,7 +11,7 @@
 //! at any moment leaves only whole ones under such names. Nothing else in the directory is touched.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -148,6 +149,17 @@ impl SnapshotDirectory {
         // Better found out now than at shutdown.
         directory.begin().and_then(|_| directory.discard()).map_err(unusable)?;
         Ok(directory)
+    }
+
+    /// The seed that is noted here; if there is none, `fresh` is from now on. Nothing depends on its being kept.
+    pub(super) fn lasting_seed(&self, fresh: u64) -> u64 {
+        let path = self.path.join("seed");
+        let noted = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
+        noted.unwrap_or_else(|| {
+            let _ = fs::remove_file(&path);
+            let _ = create(&path).and_then(|mut file| writeln!(file, "{fresh}"));
+            fresh
+        })
     }
 
     /// An empty directory for the files of a new snapshot.
