@@ -63,6 +63,10 @@ impl Engine {
         if are_due != Databases::NONE {
             self.flush_now(are_due);
         }
+        if self.cluster_part.is_none() {
+            // Marks from a time in a cluster must not vouch for what follows.
+            self.shard.mark_journal(&[]);
+        }
         let (layout, has_new_layout) = (self.layout(), true);
         let journaling = Journaling { layout, has_new_layout, ..Journaling::default() };
         self.transactions.journaling = Some(Box::new(journaling));
