@@ -224,13 +224,15 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
     for handle in handles {
         let _ = handle.join();
     }
+    // A node that is stopped while it loads saves nothing.
+    let saves = matches!(keeping, Ok(Some(_)));
     let kept = keeping.and_then(|it| it.map_or(Ok(()), |it| it.join().expect("panics end it all")));
     node.end();
     let _ = control.join();
     listening.end();
     drop(pid_file);
     kept.map_err(ServerError::Snapshot)?;
-    memory.iter().for_each(|memory| memory.note_saved(&node));
+    memory.iter().filter(|_| saves).for_each(|memory| memory.note_saved(&node));
     log::info!(kind = "stop"; "stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
     match (node.superseded_by(), &node.config.cluster) {
         (Some(by), Some(cluster)) => {

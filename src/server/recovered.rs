@@ -19,6 +19,10 @@ struct State {
     provenance: Option<Provenance>,
     /// Why the data cannot be used in any cluster.
     fault: Option<&'static str>,
+    /// Some of what the last process held is not among it.
+    is_partial: bool,
+    /// That of a memory whose records are lost.
+    lost: Option<Provenance>,
     cores_done: usize,
 }
 
@@ -36,6 +40,16 @@ impl Recovered {
         state.provenance = all;
     }
 
+    /// Some of the records that were saved have not been loaded.
+    pub(super) fn note_partial(&self) {
+        self.state().is_partial = true;
+    }
+
+    /// Records of this provenance are lost, and nothing as new will be loaded.
+    pub(super) fn note_lost(&self, provenance: Provenance) {
+        self.state().lost = Some(provenance);
+    }
+
     /// The log has been replayed behind what was loaded, and these `marks` take the place of its provenance. It lacks
     /// the tombstones that that lacked, and those before `horizon`.
     pub(super) fn renew<'m>(&self, marks: impl Iterator<Item = &'m Vec<u8>>, horizon: Instant) {
@@ -51,7 +65,14 @@ impl Recovered {
     /// Hands a core the provenance of what it has loaded. It drops that if it cannot be used.
     pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
         let mut state = self.state();
-        let State { provenance, fault, cores_done } = &mut *state;
+        let State { provenance, fault, is_partial, lost, cores_done } = &mut *state;
+        if let Some(lost) = lost.take() {
+            *is_partial = true;
+            // Without any records, the node still knows its cluster and whom to wait for.
+            let loaded = provenance.get_or_insert_with(|| lost.clone());
+            *loaded = loaded.clone().and(&lost).unwrap_or_else(|| loaded.clone());
+        }
+        provenance.iter_mut().filter(|_| *is_partial).for_each(Provenance::mark_partial);
         if *cores_done == 0 && provenance.as_ref().is_some_and(|it| it.is_ahead_of(now)) {
             *fault = Some("it was saved by a clock that was more than 30 s ahead of this one");
         }

@@ -18,6 +18,8 @@ use std::vec::IntoIter;
 
 use super::clock::Clock;
 use crate::config::{Config, WarmConfig};
+use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::version::Version;
 use ringlane_shard::{DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, memory_layout};
 use ringlane_snapshot::{
     MEMORY_HEADER_BYTES_MAX, MemoryCircumstances, MemoryHeader, MemoryRefusal, MemoryTerms,
@@ -25,6 +27,7 @@ use ringlane_snapshot::{
 };
 use ringlane_types::hash::HashSecret;
 use ringlane_types::time::Instant as WallTime;
+use ringlane_types::wire::Reader;
 
 mod core;
 mod holder;
@@ -94,11 +97,17 @@ pub(super) fn begin(
     });
     let (mut notes, seen) =
         judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
+    let is_saved =
+        judged.as_ref().is_some_and(|(old, _)| marks::is_all_saved_by(config, old.header.mark));
+    let is_elsewhere = is_saved || config.journal.is_some();
+    // In a cluster a part would pass for all that the node has acknowledged.
+    let needs_all = is_elsewhere || config.cluster.is_some();
+    let if_lost = judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.if_lost(config));
     let is_any_read = Arc::default();
     let (mapped, used, batches) = match judged {
         Some((mut old, MemoryUse::InPlace)) => {
-            old.header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
             old.header.mark.run += 1;
+            old.renew_header(needs_all);
             (old, Some(MemoryUse::InPlace), Vec::new())
         }
         Some((old, MemoryUse::Reinserted)) => {
@@ -113,7 +122,7 @@ pub(super) fn begin(
     marks::write(config, header.mark, false);
     let state =
         Mutex::new(State { header: header.encode(), header_room, tally: Default::default() });
-    let (all_cores, needs_all) = (Barrier::new(cores.len()), config.journal.is_some());
+    let all_cores = Barrier::new(cores.len());
     let shared = Arc::new(WarmMemory {
         holder,
         mark: header.mark,
@@ -121,6 +130,7 @@ pub(super) fn begin(
         notes,
         seen,
         needs_all,
+        if_lost,
         is_any_read,
         begun,
         all_cores,
@@ -139,6 +149,33 @@ pub(super) fn begin(
 }
 
 impl Mapped {
+    /// Leaves the memory to the next process should this one end while it takes over, if that is likely to succeed.
+    /// Otherwise the cores that begin anew would pass for the node's items.
+    fn renew_header(&mut self, needs_all: bool) {
+        let sound = self.cores.iter().filter(|it| it.check().is_ok()).count();
+        if sound == self.cores.len() || sound > 0 && !needs_all {
+            let header = self.header.encode();
+            self.header_room[..header.len()].copy_from_slice(&header);
+        } else {
+            self.header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
+        }
+    }
+
+    /// What a node of a cluster still knows if the records are lost.
+    fn if_lost(&self, config: &Config) -> Option<Provenance> {
+        let read = |it: &LastingMemory| Provenance::read(&mut Reader::new(it.provenance())).ok();
+        let mut all = self.cores.iter().filter_map(read);
+        let first = all.next()?;
+        let mut lost = all.try_fold(first, |all, core| all.and(&core))?;
+        // In a strict cluster others have the tombstones too, and are waited for.
+        if !config.cluster.as_ref()?.replication.is_strict() {
+            let newest = Version(self.cores.iter().map(LastingMemory::newest_tombstone).max()?);
+            lost.horizon = lost.horizon.max(newest.instant().after(Duration::from_millis(1)));
+            lost.current_until = lost.current_until.max(lost.horizon);
+        }
+        Some(lost)
+    }
+
     /// The time of the last turn of any core.
     fn seen(&self) -> WallTime {
         self.cores.iter().map(LastingMemory::seen).max().unwrap_or_default()
@@ -216,7 +253,7 @@ fn judge(
         age_max: warm.age_max,
         has_log: config.journal.is_some(),
         is_level_with_log: old.cores.iter().all(LastingMemory::was_closed)
-            && marks::is_log_closed_by(config, old.header.mark),
+            && marks::is_all_saved_by(config, old.header.mark),
     };
     let used = old.header.judge(terms, &given).inspect_err(|_| mapping::empty(&old.file))?;
     Ok((old, used))

@@ -3,15 +3,19 @@
 use std::fs::DirBuilder;
 use std::net::Ipv4Addr;
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::THREE_COPIES;
 use crate::deletions::{churn, each};
+use crate::live::Server;
 use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
 
 pub const KEYS: u32 = 600;
+/// Where the ledger of the first core begins in a file of memory.
+const LEDGER_AT: u64 = 2 << 20;
 
 /// A directory for the data of a test's nodes, removed when dropped.
 struct Disks(PathBuf);
@@ -37,6 +41,12 @@ impl Disks {
         let join: Vec<_> = join.iter().map(|ip| format!("{ip}:{CLUSTER_PORT}")).collect();
         all.extend(join.iter().flat_map(|address| ["--join", address]));
         Node::new_at(ip, &[], id, None, &all)
+    }
+
+    /// Makes it look as if the first core of a node had been killed within a change.
+    fn catch(&self, id: &str) {
+        let file = std::fs::File::options().write(true).open(self.0.join(id).join("memory"));
+        file.and_then(|it| it.write_all_at(&[0], LEDGER_AT)).expect("it is ours");
     }
 
     /// A cluster of such nodes that know of each other, which holds all keys.
@@ -214,6 +224,116 @@ fn nodes_that_are_killed_return_with_their_memory_and_no_deleted_key() {
     cluster.nodes.iter_mut().for_each(|node| _ = node.start());
     expect_changed(&cluster);
     wait_until_said(&cluster.nodes[2], "took over");
+}
+
+fn several_cores() -> &'static str {
+    if std::thread::available_parallelism().is_ok_and(|it| it.get() > 1) { "2" } else { "1" }
+}
+
+#[test]
+fn a_node_that_has_lost_a_core_does_not_stand_for_its_writes() {
+    let memory = Disks::in_memory("caught");
+    let flags = strict(&["--memory-dir", "-t", several_cores()]);
+    let Some(mut cluster) = memory.cluster(3, &flags) else { return };
+    stop(&mut cluster, 0);
+    change(&cluster.nodes[1]);
+    cluster.nodes[1].kill();
+    stop(&mut cluster, 2);
+    memory.catch("n1");
+    (0..2).for_each(|at| _ = cluster.nodes[at].start());
+    // Longer than they wait for one that they can do without.
+    std::thread::sleep(Duration::from_secs(24));
+    assert!(cluster.up().all(|it| it.view().get("epoch").is_none_or(|epoch| epoch == "0")));
+    cluster.nodes[2].start();
+    expect_changed(&cluster);
+}
+
+#[test]
+fn the_only_tombstones_are_lost_with_a_core_and_no_deleted_key_comes_back() {
+    let memory = Disks::in_memory("buried");
+    let flags = ["--memory-dir", "--leave-timeout", "1ms"];
+    let Some(mut cluster) = memory.cluster(3, &flags) else { return };
+    stop(&mut cluster, 0);
+    delete(&cluster.nodes[1], 0..100);
+    let (file, mut lineage) = (std::fs::File::open(memory.0.join("n1/memory")).unwrap(), [0; 8]);
+    wait_for("its provenance", || {
+        file.read_exact_at(&mut lineage, LEDGER_AT + 4096).is_ok() && lineage != [0; 8]
+    });
+    cluster.nodes[1].kill();
+    memory.catch("n1");
+    cluster.nodes[1].start();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    wait_until_gone(&cluster, 0..100);
+}
+
+fn wait_until_gone(cluster: &Cluster, keys: Range<u32>) {
+    for mut client in cluster.up().map(Node::client) {
+        for key in keys.clone() {
+            wait_for("a key to be gone", || client.ask(&format!("mg key:{key}")) == "EN");
+        }
+    }
+}
+
+#[test]
+fn a_latecomer_that_has_lost_tombstones_has_the_older_data_flushed() {
+    let disks = Disks::new("latecomer");
+    let flags = ["--snapshot-dir", "--leave-timeout", "1ms", "--tombstone-memory", "256KiB"];
+    let Some(mut cluster) = disks.cluster(2, &flags) else { return };
+    stop(&mut cluster, 0);
+    delete(&cluster.nodes[1], 0..100);
+    churn(&mut cluster.nodes[1].client(), 6000);
+    stop(&mut cluster, 1);
+    for at in 0..2 {
+        cluster.nodes[at].start();
+        cluster.wait_ready();
+    }
+    wait_until_gone(&cluster, 0..100);
+}
+
+#[test]
+fn a_node_that_has_lost_its_disk_and_starts_first_waits_for_the_data_of_the_others() {
+    let disks = Disks::new("early");
+    let Some(mut cluster) = disks.cluster(2, &["--snapshot-dir"]) else { return };
+    (0..2).for_each(|at| stop(&mut cluster, at));
+    std::fs::remove_dir_all(disks.0.join("n0/snapshot-0000000001")).expect("it was saved");
+    cluster.nodes[0].start();
+    // Longer than a node waits that keeps no data.
+    std::thread::sleep(Duration::from_secs(5));
+    cluster.nodes[1].start();
+    wait_until_said(&cluster.nodes[1], "keeping the data that was loaded");
+}
+
+#[test]
+fn what_a_standalone_process_has_logged_does_not_enter_the_cluster() {
+    let disks = Disks::new("alone");
+    let flags = strict(&["--log-dir", "--fsync", "always"]);
+    let Some(mut cluster) = disks.cluster(3, &flags) else { return };
+    change(&cluster.nodes[0]);
+    cluster.nodes[2].kill();
+    let directory = disks.0.join("n2");
+    let directory = directory.to_str().expect("it is text");
+    let alone =
+        Server::start(&["-m", "64", "-t", "1", "--fsync", "always", "--log-dir", directory]);
+    assert_eq!(alone.connect().ask("set key:0 0 0 3\r\nown"), "STORED");
+    alone.signal("KILL");
+    alone.ended();
+    cluster.nodes[2].start();
+    wait_until_said(&cluster.nodes[2], "it was not saved by a member of a cluster");
+    expect_changed(&cluster);
+}
+
+#[test]
+fn a_token_that_memory_cannot_keep_has_the_last_snapshot_loaded() {
+    let memory = Disks::in_memory("token");
+    let flags = ["--memory-dir", "--snapshot-dir", "-t", several_cores()];
+    let Some(mut cluster) = memory.cluster(1, &flags) else { return };
+    assert_eq!(cluster.nodes[0].client().ask("ms chosen 1 E77\r\nx"), "HD");
+    change(&cluster.nodes[0]);
+    stop(&mut cluster, 0);
+    cluster.nodes[0].start();
+    expect_changed(&cluster);
+    assert_eq!(cluster.nodes[0].client().ask("mg chosen c"), "HD c77");
 }
 
 #[test]

@@ -217,6 +217,23 @@ fn with_a_log_memory_is_taken_after_a_graceful_stop_and_the_log_stays_whole() {
 }
 
 #[test]
+fn the_header_stays_while_a_process_takes_over_so_that_a_kill_does_not_void_the_memory() {
+    let home = Home::new("header");
+    let server = home.start(&[]);
+    fill(&server, 0..100, 10);
+    stop(server);
+    let file = fs::File::open(home.memory.join("memory")).unwrap();
+    std::thread::scope(|scope| {
+        let starting = scope.spawn(|| assert!(has_items(&home.start(&[]), 0..100, 10)));
+        let mut first = [0];
+        while !starting.is_finished() {
+            file.read_exact_at(&mut first, 0).unwrap();
+            assert_ne!(first, [0]);
+        }
+    });
+}
+
+#[test]
 fn a_core_that_has_panicked_between_two_changes_keeps_its_items() {
     let home = Home::new("panic");
     let server = home.start(&["-t", "1"]);

@@ -34,6 +34,7 @@ mod event;
 mod founding;
 mod hot_list;
 mod hot_points;
+mod latecomers;
 mod link_loss_probes;
 mod liveness;
 mod log_lines;
@@ -530,7 +531,8 @@ impl Governor {
                 self.found_cluster(now, effects);
             }
             NodeMessage::Brings(brought) => self.note_brought(from, *brought),
-            NodeMessage::Horizon { lineage, before } => {
+            NodeMessage::Horizon { lineage, before, gap } => {
+                self.gap_told((lineage, gap), now, effects);
                 self.horizon_told((lineage, before), now, effects)
             }
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),

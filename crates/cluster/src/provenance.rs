@@ -23,7 +23,7 @@ const UNRECORDED_MAX: Duration = Duration::from_secs(2);
 pub struct Provenance {
     /// The [lineage](super::roster::Roster::lineage) of its cluster.
     pub lineage: u64,
-    /// The id of the node that held it.
+    /// The id of the node that held it; empty if it is only a part of what that node has to hold.
     pub node: Arc<str>,
     /// The ids of all nodes that may have held acknowledged writes, sorted.
     pub members: Vec<Arc<str>>,
@@ -37,9 +37,26 @@ pub struct Provenance {
     pub newest: Version,
 }
 
+/// The tombstones that data lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TombstoneGap {
+    /// Those that arrived before this.
+    pub horizon: Instant,
+    /// Up to when the data was current.
+    pub ended: Instant,
+}
+
 impl Provenance {
+    /// Some of the data is lost, so it does not stand for its node when a cluster is founded anew.
+    pub fn mark_partial(&mut self) {
+        self.node = Arc::default();
+    }
+
     /// That of this data together with `other`; `None` if they are of different clusters.
     pub fn and(mut self, other: &Self) -> Option<Self> {
+        if self.node != other.node {
+            self.mark_partial();
+        }
         self.members.extend_from_slice(&other.members);
         self.members.sort_unstable();
         self.members.dedup();
@@ -76,7 +93,7 @@ impl Provenance {
         let lineage = reader.u64()?;
         let [current_until, horizon] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
         let (newest, flushed) = (Version(reader.u64()?), Flushed::read(reader)?);
-        let node = reader.text()?.into();
+        let node = str::from_utf8(reader.short()?).map_err(|_| CodecError::Unknown)?.into();
         let members = (0..reader.u16()?).map(|_| reader.text().map(Arc::from));
         let members = members.collect::<Result<_, _>>()?;
         Ok(Self { lineage, node, members, current_until, horizon, flushed, newest })
@@ -125,9 +142,11 @@ pub(crate) mod tests {
 
     #[test]
     fn it_survives_its_bytes() {
-        let (data, mut bytes) = (provenance("a", &["a", "größe"], 10, 90), Vec::new());
-        data.write(&mut bytes);
-        assert_eq!(Provenance::read(&mut Reader::new(&bytes)), Ok(data));
+        for node in ["a", ""] {
+            let (data, mut bytes) = (provenance(node, &["a", "größe"], 10, 90), Vec::new());
+            data.write(&mut bytes);
+            assert_eq!(Provenance::read(&mut Reader::new(&bytes)), Ok(data));
+        }
     }
 
     proptest! {

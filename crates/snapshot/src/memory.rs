@@ -4,7 +4,8 @@
 //! header | ledger of core 0 | its items | ledger of core 1 | its items | ...      each at a multiple of 2 MiB
 //! ```
 //!
-//! There is a header only while the file holds all that its node has: it is written when the node begins to serve.
+//! There is a header only while the file holds all that its node has: it is written when the node begins to serve,
+//! and stays while the next process takes the items over where they are.
 
 use std::fmt;
 use std::time::Duration;

@@ -60,6 +60,7 @@ impl Keeper {
             }
             log::warn!(kind = "snapshot"; "{refusal}: nothing of that snapshot is served");
             self.order_all(node, || Order::Forget);
+            node.recovered.note_partial();
         }
         let level = if generations.is_empty() { log::Level::Info } else { log::Level::Warn };
         log::log!(
@@ -105,6 +106,9 @@ impl Keeper {
         }
         manifest.files.iter().for_each(|file| node.recovered.add(&file.summary.provenance));
         let left_out = left_out + evicted;
+        if left_out > 0 {
+            node.recovered.note_partial();
+        }
         log::log!(
             if left_out > 0 { log::Level::Warn } else { log::Level::Info },
             "loaded {items} items in {:.2} s from {path}, which is {} s old; {expired} had expired, \

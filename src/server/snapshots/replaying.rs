@@ -77,6 +77,9 @@ impl Keeper {
         let has_left_out = is_partial || left_out + before.left_out + before.evicted > 0;
         let horizon = recovery.since().filter(|_| is_partial).unwrap_or_default();
         node.recovered.renew(replay.marks.values(), horizon);
+        if has_left_out || recovery.fault.is_some() {
+            node.recovered.note_partial();
+        }
         let base_bytes = loaded.map_or(0, |manifest| manifest.total(|file| file.bytes));
         self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
         self.begin_journals(node, Some(replay), has_left_out);

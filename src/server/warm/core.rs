@@ -8,9 +8,10 @@ use std::time::Instant;
 use super::holder::Holder;
 use crate::server::node::Node;
 use crate::server::prefault::{self, Prefaulter};
+use ringlane_cluster::provenance::Provenance;
 use ringlane_engine::Engine;
 use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome};
-use ringlane_snapshot::{MemoryUse, RunMark};
+use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
 use ringlane_types::time::Instant as WallTime;
 
 /// The lasting memory of a node.
@@ -25,6 +26,8 @@ pub(in crate::server) struct WarmMemory {
     pub(super) seen: WallTime,
     /// Unless all cores take theirs over, none does.
     pub(super) needs_all: bool,
+    /// What a cluster's node is left with then, unless a snapshot or log has the same records.
+    pub(super) if_lost: Option<Provenance>,
     /// The items of some old core are stored anew.
     pub(super) is_any_read: Arc<AtomicBool>,
     pub(super) begun: Instant,
@@ -78,9 +81,10 @@ impl WarmMemory {
         header_room[..header.len()].copy_from_slice(header);
     }
 
-    /// Notes that the node has stopped with its last snapshot, so that a log which has not failed is level with the memory.
+    /// Notes that the node has stopped with its last snapshot, so that this and a log which has not failed are level with
+    /// the memory.
     pub(in crate::server) fn note_saved(&self, node: &Node) {
-        if node.journal.as_ref().is_some_and(|journal| !journal.is_failing()) {
+        if node.journal.as_ref().is_none_or(|journal| !journal.is_failing()) {
             super::marks::write(&node.config, self.mark, true);
         }
     }
@@ -115,9 +119,12 @@ impl CoreMemory {
         let is_wanted = self.shared.used == Some(MemoryUse::InPlace);
         self.provenance = memory.provenance().to_vec();
         match engine.shard.move_into(memory, is_wanted, node.clock.now(), prefault::discard) {
+            // Nothing says which cluster its records are of.
+            Ok(()) if is_wanted && engine.shard.has_tombstones() && self.provenance.is_empty() => {
+                self.shared.state().tally.lost_cores += 1;
+            }
             Ok(()) => self.shared.state().tally.kept_cores += usize::from(is_wanted),
             Err(loss) => {
-                self.provenance.clear();
                 super::log_loss(engine.config().core as usize, loss);
                 self.shared.state().tally.lost_cores += 1;
             }
@@ -151,12 +158,12 @@ impl CoreMemory {
         let is_leader = shared.all_cores.wait().is_leader();
         if shared.is_inherited() {
             engine.take_notes(&shared.notes, now);
-            if !self.provenance.is_empty() {
+            if engine.shard.has_tombstones() {
                 node.recovered.add(&self.provenance);
-            } else if engine.shard.has_tombstones() {
-                engine.forget_loaded();
             }
         } else {
+            shared.state().header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
+            shared.if_lost.iter().for_each(|lost| node.recovered.note_lost(lost.clone()));
             engine.forget_loaded();
         }
         // The header vouches for the notes too.

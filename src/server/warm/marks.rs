@@ -14,9 +14,10 @@ pub(super) fn read(config: &Config) -> Vec<RunMark> {
     files(config).filter_map(|file| RunMark::decode(&fs::read(file).ok()?)).collect()
 }
 
-/// Whether the log ends where the process `mark` has stopped.
-pub(super) fn is_log_closed_by(config: &Config, mark: RunMark) -> bool {
-    log_file(config).and_then(|file| fs::read(file).ok()).is_some_and(|it| it == encode(mark, true))
+/// Whether the process `mark` has stopped with its last snapshot, and the log, if there is one, ends there.
+pub(super) fn is_all_saved_by(config: &Config, mark: RunMark) -> bool {
+    let read = files(config).last().and_then(|file| fs::read(file).ok());
+    read.is_some_and(|it| it == encode(mark, true))
 }
 
 /// Replaces them: at the start, and once more if the process `has_saved_all`. They need no sync, since no memory

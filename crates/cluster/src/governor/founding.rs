@@ -11,7 +11,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use super::log_lines::log;
-use super::{Governor, GovernorEffect, Known};
+use super::{Governor, GovernorEffect, Known, refounding};
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
 use ringlane_types::time::Instant;
@@ -183,6 +183,9 @@ impl Governor {
         let most = 2 * missing.len() < listed.len() + self.unresolved_names().count();
         let enough = most || names_itself && !self.settings.replication.is_strict();
         let patience = if listed[0] == own { FOUND_AFTER } else { FOUND_LATE_AFTER };
+        // Those that are missing may bring data, and would have to drop it in a new cluster.
+        let may_outdate = self.settings.keeps_data && self.heritage(now).is_none();
+        let patience = if may_outdate { patience + refounding::PATIENCE } else { patience };
         (!enough || now.since(started) < patience).then_some(Obstacle::Missing(missing))
     }
 

@@ -16,7 +16,7 @@ use crate::roster::{MemberData, RosterMember};
 use ringlane_types::time::Instant;
 
 /// Former members that can be done without are waited for this long.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 const _: () = assert!(PATIENCE.as_secs() > JOIN_PERIOD.as_secs(), "a cluster that lives finds it");
 
@@ -118,6 +118,16 @@ mod tests {
         let brought = [("a", 0, 100), ("b", 101, 200), ("c", 50, 101)];
         let brought = brought.map(|(id, horizon, until)| provenance(id, &all, horizon, until));
         assert_eq!(outcome(&brought), ("bc".into(), "a".into()));
+    }
+
+    #[test]
+    fn a_node_that_brings_a_part_of_its_data_is_a_founder_and_is_lacking() {
+        let all = ["a", "b", "c"];
+        let (whole, mut partial) = (provenance("a", &all, 0, 100), provenance("b", &all, 0, 200));
+        partial.mark_partial();
+        let (a, b) = (member("a", 2), member("b", 2));
+        let heritage = Heritage::of(vec![(&a, &whole), (&b, &partial)]).unwrap();
+        assert_eq!((heritage.founders.len(), heritage.lacking.concat()), (2, "bc".into()));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use super::latecomers::Brought;
 use super::log_lines::{log, send_consensus};
 use super::outdated::UNNOTICED_MAX;
 use super::{Governor, GovernorEffect};
@@ -24,6 +25,8 @@ use ringlane_types::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct Returning {
     own: OldData,
+    /// What this process has started with, whatever has become of it.
+    pub brought: Option<Brought>,
     /// Other nodes that have some, and no cluster.
     pub others: BTreeMap<NodeKey, (RosterMember, Provenance)>,
 }
@@ -74,6 +77,7 @@ impl Governor {
     pub fn restore(&mut self, provenance: Provenance) {
         assert!(self.founding.is_none() && self.view.is_none(), "data is loaded before the start");
         self.returning.own = OldData::Alone;
+        self.returning.brought = Some(Brought::new(provenance.clone()));
         self.vouching.provenance = Some(provenance);
         self.vouching.holds_tombstones = true;
     }
@@ -154,6 +158,7 @@ impl Governor {
     /// Starts again without data if tombstones have been lost that it has yet to be compared with.
     pub(super) fn watch_horizon(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
         let OldData::Comparing(since) = self.returning.own else { return };
+        self.returning.brought.iter_mut().for_each(|it| it.note_comparing(now));
         let is_foreign = (self.roster().zip(self.vouching.provenance.as_ref()))
             .is_some_and(|(roster, provenance)| roster.lineage != provenance.lineage);
         if since < self.vouching.horizon || is_foreign {
@@ -166,6 +171,9 @@ impl Governor {
     fn keep_data(&mut self, since: Instant, effects: &mut Vec<GovernorEffect>) {
         let was_unjudged = self.returning.is_unjudged();
         self.returning.own = OldData::Comparing(since);
+        let started = Instant::from_millis(self.identity().boot.0);
+        let brought = self.returning.brought.as_mut().filter(|_| was_unjudged);
+        brought.into_iter().for_each(|it| it.note_comparing(started));
         if !was_unjudged {
             return;
         }

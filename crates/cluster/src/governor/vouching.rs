@@ -45,6 +45,10 @@ impl Governor {
         if !self.vouching.holds_tombstones && aged.as_millis() >= self.identity().boot.0 {
             self.vouching.horizon = self.vouching.horizon.max(aged);
         }
+        // Not before: it would outdate the data that it is about.
+        if !self.returning.is_unconfirmed() {
+            self.vouching.horizon = self.vouching.horizon.max(self.own_gap(roster.lineage).horizon);
+        }
         if !self.settings.keeps_data {
             return;
         }
@@ -52,7 +56,7 @@ impl Governor {
         let (node, flushed) = (self.identity().id.clone(), self.flushed);
         let provenance = self.vouching.provenance.get_or_insert(Provenance {
             lineage: roster.lineage,
-            node: node.clone(),
+            node: Arc::default(),
             members: Vec::new(),
             current_until: now,
             horizon: Instant::default(),
@@ -61,13 +65,14 @@ impl Governor {
         });
         if is_rebalanced {
             provenance.members.clear();
+            provenance.node = node;
         }
         provenance.members.extend(roster.members().iter().map(|member| member.id.clone()));
         provenance.members.sort_unstable();
         provenance.members.dedup();
         provenance.current_until = provenance.current_until.max(current.unwrap_or_default());
         provenance.horizon = provenance.horizon.max(self.vouching.horizon);
-        (provenance.node, provenance.flushed) = (node, flushed);
+        provenance.flushed = flushed;
         let provenance = Arc::new(provenance.clone());
         effects.push(GovernorEffect::Notice(GovernorNotice::Vouched(provenance)));
     }
@@ -110,7 +115,8 @@ impl Governor {
                 || roster.members().iter().any(|member| member.data != MemberData::Volatile))
         {
             let (lineage, before) = (roster.lineage, self.vouching.horizon);
-            NodeMessage::Horizon { lineage, before }.write(&mut horizon);
+            NodeMessage::Horizon { lineage, before, gap: self.own_gap(lineage) }
+                .write(&mut horizon);
         }
         for (node, _) in self.known.iter().filter(|(_, known)| known.alive) {
             let horizon = if self.is_unaware_member(*node) { &[] } else { &horizon[..] };

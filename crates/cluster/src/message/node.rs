@@ -1,7 +1,7 @@
 //! Messages between whole nodes: consensus, status, and data movement.
 
 use super::super::flushed::Flushed;
-use super::super::provenance::Provenance;
+use super::super::provenance::{Provenance, TombstoneGap};
 use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
@@ -113,6 +113,8 @@ pub enum NodeMessage<'b> {
         lineage: u64,
         /// Tombstones that arrived before this may be missing.
         before: Instant,
+        /// What the data lacked that the sender has started with.
+        gap: TombstoneGap,
     },
     /// Clients of the sender keep values: tell it for a while of changes of keys that it does not hold.
     Track,
@@ -216,9 +218,10 @@ impl<'b> NodeMessage<'b> {
                 brought.0.write(out);
                 brought.1.write(out);
             }
-            NodeMessage::Horizon { lineage, before } => {
+            NodeMessage::Horizon { lineage, before, gap } => {
                 out.put_u8(NODE_TAGS + 15);
-                [*lineage, before.as_millis()].into_iter().for_each(|number| out.put_u64(number));
+                out.put_u64(*lineage);
+                [*before, gap.horizon, gap.ended].iter().for_each(|at| out.put_u64(at.as_millis()));
             }
             NodeMessage::Track => out.put_u8(NODE_TAGS + 12),
             NodeMessage::Changed { key } => {
@@ -288,7 +291,8 @@ impl<'b> NodeMessage<'b> {
             }
             15 => {
                 let (lineage, before) = (reader.u64()?, Instant::from_millis(reader.u64()?));
-                NodeMessage::Horizon { lineage, before }
+                let [horizon, ended] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
+                NodeMessage::Horizon { lineage, before, gap: TombstoneGap { horizon, ended } }
             }
             _ => return Err(CodecError::Unknown),
         };

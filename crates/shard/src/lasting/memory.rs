@@ -155,6 +155,12 @@ impl LastingMemory {
         DatabaseNotes::read(&self.ledger)
     }
 
+    /// The highest version of a tombstone that it has had, also if its items are lost; 0 if there was none.
+    pub fn newest_tombstone(&self) -> u64 {
+        let newest = |half| self.ledger.get_nth(Word::TombstonesNewest, half);
+        newest(0).max(newest(1))
+    }
+
     /// What it was last given by [`Shard::keep_provenance`](crate::Shard::keep_provenance).
     pub fn provenance(&self) -> &[u8] {
         self.ledger.provenance()
