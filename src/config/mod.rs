@@ -271,7 +271,7 @@ impl Default for Queues {
             line_bytes_max: limits.line_bytes_max as u32,
             multiget_line_bytes_max: limits.multiget_line_bytes_max as u32,
             body_bytes_streamed: limits.body_bytes_streamed,
-            subscription_bytes_max: 16 << 20,
+            subscription_bytes_max: 28 << 20,
             patterns_max: 1024,
             subscriber_bytes_max: 8 << 20,
         }
