@@ -32,6 +32,7 @@ pub struct Node {
     flags: Vec<String>,
     child: Option<Child>,
     stopped: bool,
+    was_killed: bool,
     log: Arc<Mutex<Vec<String>>>,
 }
 
@@ -78,12 +79,27 @@ impl Node {
             flags.extend(["--join".into(), format!("{}:{CLUSTER_PORT}", member.ip)]);
         }
         let prefix = prefix.iter().map(|word| (*word).to_owned()).collect();
-        Self { id: id.into(), ip, prefix, flags, child: None, stopped: false, log: Arc::default() }
+        Self {
+            id: id.into(),
+            ip,
+            prefix,
+            flags,
+            child: None,
+            stopped: false,
+            was_killed: false,
+            log: Arc::default(),
+        }
     }
 
     /// Starts the process and waits until it takes clients. False if the host forbids io_uring,
     /// which is said aloud.
     pub fn start(&mut self) -> bool {
+        // The kernel closes the listeners of a ring some time after its process has ended.
+        if self.was_killed {
+            let is_closed =
+                || TcpStream::connect_timeout(&self.address(), Duration::from_secs(1)).is_err();
+            wait_for("the port of the last process to close", is_closed);
+        }
         let mut words = self.prefix.clone();
         words.push(live::binary());
         let mut child = Command::new(&words[0])
@@ -192,7 +208,7 @@ impl Node {
         self.signal("KILL");
         let status = self.running().wait().expect("a child can be waited for");
         assert_eq!(status.signal(), Some(9), "{} had ended before:\n{}", self.id, self.said());
-        self.child = None;
+        (self.child, self.was_killed) = (None, true);
     }
 
     /// Stops it from running until [`Self::resume`].
