@@ -7,7 +7,7 @@
 use super::Shard;
 
 impl Shard {
-    /// A number that grows by one with each change. Only differences mean anything; it wraps.
+    /// Changes since the shard was made or loaded.
     pub fn change_count(&self) -> u64 {
         let counters = &self.counters;
         let written = match self.has_tombstones() {
@@ -26,5 +26,27 @@ impl Shard {
     /// Makes [`Shard::change_count`] `count`, after its parts have moved for other reasons than changes.
     pub(super) fn set_change_count(&mut self, count: u64) {
         self.count_changes(count.wrapping_sub(self.change_count()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+    use std::time::Duration;
+
+    use crate::{Shard, ShardConfig, TombstonePolicy};
+    use ringlane_types::hash::HashSecret;
+    use ringlane_types::time::Instant;
+
+    #[test]
+    fn every_core_begins_at_zero_alone_and_in_a_cluster() {
+        for core in 0..2 {
+            let secret = Rc::new(HashSecret::of_seed(1));
+            let mut shard = Shard::new(&ShardConfig::tiny(), secret, core, 2);
+            assert_eq!(shard.change_count(), 0);
+            let (lifetime, written) = (Duration::from_secs(1), Instant::from_millis);
+            shard.enable_tombstones(TombstonePolicy { lifetime, bytes_max: 0, written });
+            assert_eq!(shard.change_count(), 0);
+        }
     }
 }
