@@ -1,9 +1,11 @@
 //! How often each command of each protocol was called, how it ended and how long it took, in fixed
 //! memory.
 //!
-//! Counting a call is one addition, to a number found by protocol and code; everything else is on paths
+//! Counting a call is one addition, to a number found by its [`CommandId`]; everything else is on paths
 //! that are rare. Time is sampled by the caller, who has a clock: see [`CommandStats::begin_sample`].
 //! Refused: measuring each command, since reading the clock twice takes longer than finding an item.
+
+use std::ops::Range;
 
 use super::resp::{self, RESP_COMMANDS};
 use super::text::meta;
@@ -26,6 +28,8 @@ const BINARY: usize = 1;
 const COMPACT: usize = 2;
 const REDIS: usize = 3;
 const HTTP: usize = 4;
+/// The ids of the commands of each protocol.
+const IDS: [Range<usize>; PROTOCOLS.len()] = [0..128, 128..384, 384..640, 640..1152, 1152..1280];
 
 /// The codes with which errors begin: Redis', then memcached's. The last one stands for any other.
 pub const ERROR_CODES: [&str; 15] = [
@@ -46,7 +50,7 @@ pub const ERROR_CODES: [&str; 15] = [
     "other",
 ];
 
-type Table<T> = [[T; 256]; PROTOCOLS.len()];
+type Table<T> = [T; CommandId::COUNT];
 
 /// What is rare about a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,23 +92,10 @@ pub struct CommandTotals {
 impl Default for CommandStats {
     fn default() -> Self {
         Self {
-            calls: [[0; 256]; PROTOCOLS.len()],
-            rare: Box::new([[Rare::default(); 256]; PROTOCOLS.len()]),
+            calls: [0; CommandId::COUNT],
+            rare: Box::new([Rare::default(); CommandId::COUNT]),
             errors: [0; ERROR_CODES.len()],
         }
-    }
-}
-
-/// The place of a command in the tables.
-#[inline]
-fn place(form: &ReplyForm) -> (usize, u8) {
-    match form {
-        ReplyForm::Text(form) => (TEXT, form.command as u8),
-        ReplyForm::Meta(form) => (TEXT, form.command() as u8),
-        ReplyForm::MemcachedBinary(form) => (BINARY, form.opcode()),
-        ReplyForm::Compact(form) => (COMPACT, form.opcode as u8),
-        ReplyForm::Resp(form) => (REDIS, form.command as u8),
-        ReplyForm::Http(form) => (HTTP, form.command as u8),
     }
 }
 
@@ -124,17 +115,24 @@ pub struct CommandId(u16);
 
 impl CommandId {
     /// Every [`CommandId::index`] is below this.
-    pub const COUNT: usize = 256 * PROTOCOLS.len();
+    pub const COUNT: usize = IDS[HTTP].end;
 
     #[inline]
-    fn at((protocol, code): (usize, u8)) -> Self {
-        Self((protocol as u16) << 8 | u16::from(code))
+    fn at(protocol: usize, code: usize) -> Self {
+        Self((IDS[protocol].start + code) as u16)
     }
 
     /// The command that is answered in this form.
     #[inline]
     pub fn of(form: &ReplyForm) -> Self {
-        Self::at(place(form))
+        match form {
+            ReplyForm::Text(form) => Self::at(TEXT, form.command as usize),
+            ReplyForm::Meta(form) => Self::at(TEXT, form.command() as usize),
+            ReplyForm::MemcachedBinary(form) => Self::at(BINARY, form.opcode().into()),
+            ReplyForm::Compact(form) => Self::at(COMPACT, form.opcode as usize),
+            ReplyForm::Resp(form) => Self::at(REDIS, form.command as usize),
+            ReplyForm::Http(form) => Self::at(HTTP, form.command as usize),
+        }
     }
 
     /// Its place in a table of all commands.
@@ -145,12 +143,17 @@ impl CommandId {
 
     /// One of [`PROTOCOLS`].
     pub fn protocol(self) -> &'static str {
-        PROTOCOLS[self.index() >> 8]
+        PROTOCOLS[self.protocol_index()]
+    }
+
+    fn protocol_index(self) -> usize {
+        IDS.partition_point(|ids| ids.end <= self.index())
     }
 
     /// Its name in the table of its protocol. Quiet forms have that of the command itself.
     pub fn name(self) -> &'static str {
-        name(self.index() >> 8, self.index() & 0xff).unwrap_or("unknown")
+        let protocol = self.protocol_index();
+        name(protocol, self.index() - IDS[protocol].start).unwrap_or("unknown")
     }
 }
 
@@ -158,23 +161,22 @@ impl CommandStats {
     /// Counts a call, if it is not for a further key of one.
     #[inline]
     pub fn call(&mut self, form: &ReplyForm) {
-        let (protocol, code) = place(form);
-        self.count(protocol, code, !is_call(form));
+        self.count(CommandId::of(form), !is_call(form));
     }
 
     #[inline(always)]
-    fn count(&mut self, protocol: usize, code: u8, is_further_key: bool) {
+    fn count(&mut self, command: CommandId, is_further_key: bool) {
         if is_further_key {
-            self.rare[protocol][code as usize].further_keys += 1;
+            self.rare[command.index()].further_keys += 1;
         } else {
-            self.calls[protocol][code as usize] += 1;
+            self.calls[command.index()] += 1;
         }
     }
 
     /// The calls of a command so far.
     #[inline]
     pub fn calls(&self, command: CommandId) -> u64 {
-        self.calls.as_flattened()[command.index()]
+        self.calls[command.index()]
     }
 
     /// Counts a call and writes its answer, whose only part it is. One choice of the protocol serves both:
@@ -190,27 +192,27 @@ impl CommandStats {
         let calls = &mut self.calls;
         match reply.form {
             ReplyForm::Text(form) => {
-                calls[TEXT][form.command as usize] += 1;
+                calls[IDS[TEXT].start + form.command as usize] += 1;
                 text::encode(form, response, out);
             }
             ReplyForm::Meta(form) => {
-                calls[TEXT][form.command() as usize] += 1;
+                calls[IDS[TEXT].start + form.command() as usize] += 1;
                 meta::encode(form, reply, response, now, out);
             }
             ReplyForm::Compact(form) => {
-                self.count(COMPACT, form.opcode as u8, form.is_further_key());
+                self.count(CommandId::at(COMPACT, form.opcode as usize), form.is_further_key());
                 compact::encode(form, reply, response, now, out);
             }
             ReplyForm::MemcachedBinary(form) => {
-                calls[BINARY][form.opcode() as usize] += 1;
+                calls[IDS[BINARY].start + form.opcode() as usize] += 1;
                 memcached_binary::encode(form, reply, response, out);
             }
             ReplyForm::Resp(form) => {
-                self.count(REDIS, form.command as u8, form.is_further_key());
+                self.count(CommandId::at(REDIS, form.command as usize), form.is_further_key());
                 resp::encode(form, reply, response, now, out);
             }
             ReplyForm::Http(form) => {
-                calls[HTTP][form.command as usize] += 1;
+                calls[IDS[HTTP].start + form.command as usize] += 1;
                 http::encode(form, reply, response, now, out);
             }
         }
@@ -220,8 +222,7 @@ impl CommandStats {
     #[inline]
     pub fn end_with(&mut self, form: &ReplyForm, response: &Response<'_>) {
         if matches!(response, Response::Miss) {
-            let (protocol, code) = place(form);
-            self.rare[protocol][code as usize].missed += 1;
+            self.rare[CommandId::of(form).index()].missed += 1;
         } else if !matches!(response, Response::Hit(_) | Response::Stored { .. }) {
             self.end(Failure::of(form, response));
         }
@@ -232,17 +233,15 @@ impl CommandStats {
     pub fn end(&mut self, failure: Failure) {
         match failure.0 {
             None => {}
-            Some((protocol, code, MISSED)) => {
-                self.rare[protocol as usize][code as usize].missed += 1
-            }
+            Some((command, MISSED)) => self.rare[command.index()].missed += 1,
             Some(_) => self.fail(failure),
         }
     }
 
     #[cold]
     fn fail(&mut self, failure: Failure) {
-        if let Some((protocol, code, error)) = failure.0 {
-            self.rare[protocol as usize][code as usize].failed += 1;
+        if let Some((command, error)) = failure.0 {
+            self.rare[command.index()].failed += 1;
             self.errors[error as usize] += 1;
         }
     }
@@ -254,10 +253,10 @@ impl CommandStats {
     /// If `malformed` is no failure.
     #[cold]
     pub fn withdraw(&mut self, malformed: Failure) {
-        let (protocol, code, error) = malformed.0.expect("a failure");
-        self.calls[protocol as usize][code as usize] -= 1;
+        let (command, error) = malformed.0.expect("a failure");
+        self.calls[command.index()] -= 1;
         if error != UNTOLD {
-            self.rare[protocol as usize][code as usize].rejected += 1;
+            self.rare[command.index()].rejected += 1;
             self.errors[error as usize] += 1;
         }
     }
@@ -274,14 +273,14 @@ impl CommandStats {
         const MALFORMED: &[u8] = b"CLIENT_ERROR";
         let (place, error) = match decoder {
             Decoder::Resp(decoder) => (
-                decoder.last_command().map(|command| (REDIS, command as u8)),
+                decoder.last_command().map(|command| (REDIS, command as usize)),
                 answer.strip_prefix(b"-"),
             ),
             Decoder::MemcachedBinary(_) => {
-                (Some((BINARY, answer[1])), (answer[6..8] != [0, 0]).then_some(MALFORMED))
+                (Some((BINARY, answer[1].into())), (answer[6..8] != [0, 0]).then_some(MALFORMED))
             }
             Decoder::Compact(_) => {
-                (Some((COMPACT, answer[0])), (answer[2] != 0).then_some(MALFORMED))
+                (Some((COMPACT, answer[0].into())), (answer[2] != 0).then_some(MALFORMED))
             }
             // `HTTP/1.1 4..` or `5..`: a request that stands for no command.
             Decoder::Http(_) => (None, (answer[9] >= b'4').then_some(MALFORMED)),
@@ -291,20 +290,21 @@ impl CommandStats {
                 let mut words = command.split(|byte| byte.is_ascii_whitespace());
                 let name = words.find(|word| !word.is_empty()).unwrap_or_default();
                 let is_error = ERROR_CODES[11..14].contains(&ERROR_CODES[error_code(answer)]);
-                let command = MemcachedCommand::named(name).map(|command| (TEXT, command as u8));
+                let command = MemcachedCommand::named(name).map(|command| (TEXT, command as usize));
                 (command, is_error.then_some(answer))
             }
         };
-        if let Some((protocol, code)) = place {
+        let command = place.map(|(protocol, code)| CommandId::at(protocol, code));
+        if let Some(command) = command {
             match error {
-                Some(_) => self.rare[protocol][code as usize].rejected += 1,
-                None => self.calls[protocol][code as usize] += 1,
+                Some(_) => self.rare[command.index()].rejected += 1,
+                None => self.calls[command.index()] += 1,
             }
         }
         if let Some(error) = error {
             self.errors[error_code(error)] += 1;
         }
-        place.filter(|_| error.is_none()).map(CommandId::at)
+        command.filter(|_| error.is_none())
     }
 
     /// Begins to sample: what is called from now on until [`CommandStats::end_sample`] shares the time
@@ -317,12 +317,12 @@ impl CommandStats {
     /// Ends a sample that took `nanos` nanoseconds.
     #[cold]
     pub fn end_sample(&mut self, sample: &Sample, nanos: u64) {
-        let calls = || self.calls.as_flattened().iter().zip(sample.0.as_flattened());
+        let calls = || self.calls.iter().zip(sample.0.iter());
         let total: u64 = calls().map(|(now, before)| now - before).sum();
         if total == 0 {
             return;
         }
-        for (rare, (now, before)) in self.rare.as_flattened_mut().iter_mut().zip(calls()) {
+        for (rare, (now, before)) in self.rare.iter_mut().zip(calls()) {
             if now != before {
                 rare.sampled_calls += now - before;
                 rare.sampled_nanos += nanos * (now - before) / total;
@@ -333,10 +333,10 @@ impl CommandStats {
     /// Adds another core's.
     pub fn add(&mut self, other: &Self) {
         let add = |sum: &mut u64, more: u64| *sum += more;
-        let calls = self.calls.as_flattened_mut().iter_mut();
-        calls.zip(other.calls.as_flattened()).for_each(|(sum, more)| add(sum, *more));
-        let rare = self.rare.as_flattened_mut().iter_mut();
-        for (sum, more) in rare.zip(other.rare.as_flattened()) {
+        let calls = self.calls.iter_mut();
+        calls.zip(other.calls.iter()).for_each(|(sum, more)| add(sum, *more));
+        let rare = self.rare.iter_mut();
+        for (sum, more) in rare.zip(other.rare.iter()) {
             add(&mut sum.rejected, more.rejected);
             add(&mut sum.failed, more.failed);
             add(&mut sum.missed, more.missed);
@@ -347,11 +347,16 @@ impl CommandStats {
         self.errors.iter_mut().zip(other.errors).for_each(|(sum, more)| add(sum, more));
     }
 
+    /// The counts of one protocol's commands, by their codes.
+    fn of_protocol(&self, protocol: usize) -> impl Iterator<Item = (&u64, &Rare)> {
+        self.calls[IDS[protocol].clone()].iter().zip(&self.rare[IDS[protocol].clone()])
+    }
+
     /// The commands that have been called or refused. Quiet forms count as the command itself.
     pub fn commands(&self) -> Vec<CommandTotals> {
         let mut found: Vec<CommandTotals> = Vec::new();
-        for (protocol, (calls, rare)) in self.calls.iter().zip(self.rare.iter()).enumerate() {
-            for (code, (&calls, rare)) in calls.iter().zip(rare).enumerate() {
+        for protocol in 0..PROTOCOLS.len() {
+            for (code, (&calls, rare)) in self.of_protocol(protocol).enumerate() {
                 if calls + rare.rejected == 0 {
                     continue;
                 }
@@ -393,7 +398,7 @@ impl CommandStats {
 
 /// An answer that is an error or a miss, or neither: what is counted once nothing is borrowed for the answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Failure(Option<(u8, u8, u8)>);
+pub struct Failure(Option<(CommandId, u8)>);
 
 impl Failure {
     /// The failure that `response` is to a command, if it is one.
@@ -414,10 +419,7 @@ impl Failure {
             | Response::Loading
             | Response::Unlogged
             | Response::Busy => Self::known(form, response),
-            Response::Miss => {
-                let (protocol, code) = place(form);
-                Self(Some((protocol as u8, code, MISSED)))
-            }
+            Response::Miss => Self(Some((CommandId::of(form), MISSED))),
             _ => Self::default(),
         }
     }
@@ -425,16 +427,15 @@ impl Failure {
     /// The failure of a store whose data block has ended wrongly.
     #[cold]
     pub(crate) fn malformed(form: &ReplyForm) -> Self {
-        let (protocol, code) = place(form);
         let is_silent = matches!(form, ReplyForm::Text(form) if form.noreply);
         let error = if is_silent { UNTOLD } else { error_code(b"CLIENT_ERROR") as u8 };
-        Self(Some((protocol as u8, code, error)))
+        Self(Some((CommandId::of(form), error)))
     }
 
     #[cold]
     fn known(form: &ReplyForm, response: &Response<'_>) -> Self {
-        let (protocol, code) = place(form);
-        let error = match (protocol, response) {
+        let command = CommandId::of(form);
+        let error = match (command.protocol_index(), response) {
             (_, Response::Data(data)) => match Data(data.0).next() {
                 Some(DataItem::Error(error)) => error,
                 _ => return Self::default(),
@@ -452,7 +453,7 @@ impl Failure {
             }
             _ => b"SERVER_ERROR",
         };
-        Self(Some((protocol as u8, code, error_code(error) as u8)))
+        Self(Some((command, error_code(error) as u8)))
     }
 }
 
@@ -523,6 +524,11 @@ mod tests {
 
     #[test]
     fn each_command_has_a_place_of_its_own() {
-        assert!(RESP_COMMANDS.len() < 256 && MEMCACHED_COMMANDS.len() < 256);
+        assert!(RESP_COMMANDS.len() <= IDS[REDIS].len());
+        assert!(MEMCACHED_COMMANDS.len() <= IDS[TEXT].len().min(IDS[HTTP].len()));
+        for command in RespCommand::ALL {
+            let id = CommandId::of(&ReplyForm::Resp(RespForm::new(*command, false)));
+            assert_eq!((id.protocol(), id.name()), ("redis", command.spec().command.name));
+        }
     }
 }

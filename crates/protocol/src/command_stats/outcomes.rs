@@ -53,8 +53,8 @@ impl CommandStats {
     /// The sums so far.
     pub fn outcomes(&self) -> Outcomes {
         let mut sums = Outcomes { errors: self.errors, ..Outcomes::default() };
-        for (protocol, (calls, rare)) in self.calls.iter().zip(self.rare.iter()).enumerate() {
-            for (code, (&calls, rare)) in calls.iter().zip(rare).enumerate() {
+        for protocol in 0..PROTOCOLS.len() {
+            for (code, (&calls, rare)) in self.of_protocol(protocol).enumerate() {
                 sums.commands += calls + rare.rejected;
                 let is_read = |name: &str| READS.iter().any(|read| read.eq_ignore_ascii_case(name));
                 if calls > 0 && name(protocol, code).is_some_and(is_read) {

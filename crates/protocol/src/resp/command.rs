@@ -65,7 +65,7 @@ macro_rules! commands {
         $sub_access:ident, $sub_keys:expr, $sub_categories:expr;)*) => {
         /// A command of Redis.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[repr(u8)]
+        #[repr(u16)]
         pub enum RespCommand {
             $(#[doc = $summary] $variant,)*
             $(#[doc = $sub_summary] $sub,)*

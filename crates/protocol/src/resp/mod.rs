@@ -66,10 +66,8 @@ pub struct RespForm {
     pub command: RespCommand,
     /// Whether the client understands version 3.
     pub version3: bool,
-    /// Which of several keys this answers.
-    part: Part,
-    /// [`TRACKED`] and [`RELAXED`].
-    wishes: u8,
+    /// [`TRACKED`], [`RELAXED`], [`NOT_FIRST`] and [`NOT_LAST`], in one byte so that a form has eight.
+    marks: u8,
     /// The elements of the list that begins with this answer; 0 if none does, [`NO_ANSWER`] if nothing is
     /// written.
     list: u32,
@@ -79,24 +77,18 @@ pub struct RespForm {
 const TRACKED: u8 = 1;
 /// The client is content with what one replica has.
 const RELAXED: u8 = 2;
+/// Another key of the command comes before the one that this answers.
+const NOT_FIRST: u8 = 4;
+/// Another one comes after it.
+const NOT_LAST: u8 = 8;
 
 /// Longer than any list.
 const NO_ANSWER: u32 = u32::MAX;
 
-/// The place of a key among those of its command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
-    /// The only one.
-    Only,
-    First,
-    Inner,
-    Last,
-}
-
 impl RespForm {
     /// The form of a whole answer to this command.
     pub const fn new(command: RespCommand, version3: bool) -> Self {
-        Self { command, version3, part: Part::Only, wishes: 0, list: 0 }
+        Self { command, version3, marks: 0, list: 0 }
     }
 
     /// The form of an answer that the client does not want.
@@ -108,24 +100,24 @@ impl RespForm {
     /// The form of a read whose client wants to hear when the key changes.
     #[must_use]
     pub(crate) fn tracked(self) -> Self {
-        Self { wishes: self.wishes | TRACKED, ..self }
+        Self { marks: self.marks | TRACKED, ..self }
     }
 
     /// The form of a read that any one replica may answer.
     #[must_use]
     pub(crate) fn relaxed(self) -> Self {
-        Self { wishes: self.wishes | RELAXED, ..self }
+        Self { marks: self.marks | RELAXED, ..self }
     }
 
     #[inline]
     pub(crate) fn is_relaxed(self) -> bool {
-        self.wishes & RELAXED != 0
+        self.marks & RELAXED != 0
     }
 
     /// Whether the client wants to hear when a key that this reads changes.
     #[inline]
     pub fn is_tracked(self) -> bool {
-        self.wishes & TRACKED != 0
+        self.marks & TRACKED != 0
     }
 
     /// Whether the client wants an answer.
@@ -137,34 +129,41 @@ impl RespForm {
     /// The form of one part of `count` whose sum answers the command: those of several cores.
     #[must_use]
     pub fn part_of(self, number: usize, count: usize) -> Self {
-        let part = match number {
-            _ if count == 1 => Part::Only,
-            0 => Part::First,
-            last if last + 1 == count => Part::Last,
-            _ => Part::Inner,
-        };
-        Self { part, ..self }
+        self.among_keys(number == 0, number + 1 == count)
+    }
+
+    /// The form for one of the keys of a command.
+    #[inline]
+    #[must_use]
+    fn among_keys(self, is_first: bool, is_last: bool) -> Self {
+        let place = if is_first { 0 } else { NOT_FIRST } | if is_last { 0 } else { NOT_LAST };
+        Self { marks: self.marks & !(NOT_FIRST | NOT_LAST) | place, ..self }
+    }
+
+    #[inline]
+    fn place(self) -> u8 {
+        self.marks & (NOT_FIRST | NOT_LAST)
     }
 
     /// Whether the answer is one for several keys, and this is for one of them.
     #[inline]
     pub(super) fn is_part(self) -> bool {
-        self.part != Part::Only && self.command.spec().command.gather != Gather::List
+        self.place() != 0 && self.command.spec().command.gather != Gather::List
     }
 
     /// Whether it is for another key than the first.
     #[inline]
     pub(crate) fn is_further_key(self) -> bool {
-        matches!(self.part, Part::Inner | Part::Last)
+        self.marks & NOT_FIRST != 0
     }
 
     /// Whether it is for the first of them.
     pub(super) fn is_first_part(self) -> bool {
-        self.part == Part::First
+        self.place() == NOT_LAST
     }
 
     /// Whether it is for the last of them.
     pub(super) fn is_last_part(self) -> bool {
-        self.part == Part::Last
+        self.place() == NOT_FIRST
     }
 }

@@ -1,7 +1,7 @@
 //! What no conversation with a server shows: input in pieces, faulty input, and limits. What commands
 //! answer stands in `tests/redis`.
 
-use super::{RESP_COMMANDS, RespDecoder};
+use super::{NOT_FIRST, NOT_LAST, RESP_COMMANDS, RespDecoder};
 use crate::pieces::asked;
 use crate::{Answer, Decoder, Limits};
 use proptest::prelude::*;
@@ -80,9 +80,11 @@ fn a_subscriber_has_reset_nothing_until_its_subscriptions_have_ended() {
 #[test]
 fn many_keys_become_a_request_each_with_one_answer() {
     let steps = steps(&command(&[b"DEL", b"a", b"b", b"c"]), 1 << 20);
-    let parts: Vec<_> = steps.iter().map(|step| step.contains("part: Inner")).collect();
-    assert_eq!(parts, [false, true, false]);
-    assert!(only(&[b"DEL", b"a"]).contains("part: Only"));
+    assert_eq!(steps.len(), 3);
+    for (step, marks) in steps.iter().zip([NOT_LAST, NOT_FIRST | NOT_LAST, NOT_FIRST]) {
+        assert!(step.contains(&format!("marks: {marks},")), "{step}");
+    }
+    assert!(only(&[b"DEL", b"a"]).contains("marks: 0,"));
     assert!(only(&[b"MGET", b"a"]).contains("list: 1"));
 }
 

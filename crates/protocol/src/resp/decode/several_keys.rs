@@ -4,14 +4,15 @@
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::line::{first_word_end, take_from_line};
 use super::{Decoded, RespDecoder, is_key, request, stored};
-use crate::resp::{Part, RespCommand, RespForm};
+use crate::resp::{RespCommand, RespForm};
 use crate::{Context, Reply, ReplyForm, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Categories, Gather};
 use ringlane_types::request::{Body, Delete, Get, Operation, Store};
 
-/// The keys of a command that are still to be requested.
+/// The keys of a command that are still to be requested. Packed: a connection has no byte to spare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(Rust, packed)]
 pub(super) struct KeysLeft {
     command: RespCommand,
     count: u32,
@@ -102,14 +103,8 @@ impl RespDecoder {
             RespCommand::Touch => Operation::Get(Get { no_use: false, ..Get::INSPECT }),
             _ => Operation::Delete(Delete::default()),
         };
-        let part = match (count, left) {
-            (1, _) => Part::Only,
-            (_, 1) => Part::Last,
-            _ if left == count => Part::First,
-            _ => Part::Inner,
-        };
         let list = if command == RespCommand::MGet && left == count { count } else { 0 };
-        let form = RespForm { part, list, ..RespForm::new(command, self.is_version3()) };
-        request(key, operation, form, consumed, context)
+        let form = RespForm { list, ..RespForm::new(command, self.is_version3()) };
+        request(key, operation, form.among_keys(left == count, left == 1), consumed, context)
     }
 }
