@@ -5,6 +5,8 @@ mod journal;
 mod live;
 #[path = "lifecycle/loading.rs"]
 mod loading;
+#[path = "lifecycle/pinning.rs"]
+mod pinning;
 #[path = "lifecycle/snapshots.rs"]
 mod snapshots;
 #[path = "support/steered_disk.rs"]

@@ -276,7 +276,7 @@ impl Core {
         self.asked += 1;
         let connection = choices.byte() as u32 % 3;
         let asker = ClientRef { connection, sequence: self.asked, ..ClientRef::default() };
-        let placed = (self.engine.point(&key), &request);
+        let placed = (self.engine.point(request.full_key()), &request);
         let taken =
             self.engine.perform(|| asker, consistency, placed, self.now, &mut self.links, |_| {});
         if let Outcome::Pending = taken {

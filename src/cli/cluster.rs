@@ -56,6 +56,7 @@ pub fn resolve(settings: &Settings) -> Result<Option<ClusterConfig>, CliError> {
     }
     cluster.hot_keys.replicas = settings.hot_key_replicas.unwrap_or(cluster.hot_keys.replicas);
     cluster.zone = settings.zone.clone().unwrap_or_default();
+    cluster.pinned_databases = settings.pinned_databases.unwrap_or_default().0;
     cluster.stale_reads = settings.stale_reads.unwrap_or(false);
     cluster.split_transactions = settings.split_transactions.unwrap_or(false);
     cluster.tombstone_bytes_max = settings.tombstone_memory.as_ref().map(|size| size.0);

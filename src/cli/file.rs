@@ -161,6 +161,7 @@ mod tests {
             split-transactions = true
             tombstone-memory = "4MiB"
             databases = 4
+            pinned-databases = "1-2"
             log = "warn"
             log-format = "json"
             slowlog-log-slower-than = -1

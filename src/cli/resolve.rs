@@ -55,6 +55,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         item_bytes_max,
         eviction: eviction(&settings)?,
         databases: databases(&settings),
+        pinned_databases: settings.pinned_databases.unwrap_or_default().0,
         default_ttl: settings.default_ttl.map(|ttl| ttl.0),
         connections_max: settings.max_connections.map_or(CONNECTIONS_MAX, |count| count.0),
         redis_connections_max: settings.redis_connections.map(|count| count.0),

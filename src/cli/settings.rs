@@ -9,8 +9,8 @@ use serde::Deserialize;
 use super::key_file::KeyFile;
 use super::users_file::UsersFile;
 use super::values::{
-    ClientAuthMode, CompressionName, CpuList, Delimiter, EventLetters, EvictionName, ItemSize,
-    ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros, NodeId, Port,
+    ClientAuthMode, CompressionName, CpuList, DatabaseList, Delimiter, EventLetters, EvictionName,
+    ItemSize, ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros, NodeId, Port,
     PositiveNumber, RingHashName, Seconds, SocketAddress, TlsVersionList, UnitDuration, UnixMode,
     UserFieldName, list, text,
 };
@@ -231,6 +231,10 @@ pub struct Settings {
     #[arg(long, value_name = "COUNT", help_heading = ITEMS)]
     #[serde(deserialize_with = "text")]
     pub databases: Option<PositiveNumber>,
+    /// Databases that are each kept whole on one core and one set of nodes, such as 1-3,7 [default: none]
+    #[arg(long, value_name = "LIST", help_heading = ITEMS)]
+    #[serde(deserialize_with = "text")]
+    pub pinned_databases: Option<DatabaseList>,
     /// TTL of items stored without one [default: none]
     #[arg(long, value_name = "SECS", help_heading = ITEMS)]
     #[serde(deserialize_with = "text")]

@@ -19,6 +19,7 @@ pub use ringlane::config::values::{
 use ringlane::config::{CORES_MAX, LogFormat};
 use ringlane_ring::RingHash;
 use ringlane_snapshot::SnapshotCompression;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::key_event::KeyspaceEvents;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 
@@ -210,6 +211,25 @@ impl FromStr for Member {
             is_node_id(id).then(|| ListedMember { id: id.into(), address })
         });
         member.map(Self).ok_or_else(|| "is not a member: use one such as a=127.0.0.2:7000".into())
+    }
+}
+
+/// Numbers of databases and ranges of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DatabaseList(pub Databases);
+
+impl FromStr for DatabaseList {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let database = |number: &str| Database::new(number.trim().parse().ok()?);
+        let add = |all: Databases, part: &str| {
+            let (first, last) = part.split_once('-').unwrap_or((part, part));
+            let range = database(first)?..=database(last)?;
+            let named = Database::all().filter(|it| range.contains(it));
+            (!range.is_empty()).then(|| named.fold(all, Databases::with))
+        };
+        let all = text.split(',').try_fold(Databases::NONE, add);
+        all.map(Self).ok_or_else(|| "is not a list of databases: use one such as 1-3,7".into())
     }
 }
 

@@ -24,6 +24,7 @@ use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, POINTS_PER_WEIGHT, REPLICAS_MAX, RingHash, RingParameters,
     WEIGHT_MAX, ZONE_BYTES_MAX,
 };
+use ringlane_types::key::Databases;
 
 /// Default name of a cluster.
 pub const CLUSTER_NAME: &str = "ringlane";
@@ -118,6 +119,8 @@ pub struct ClusterConfig {
     pub stale_reads: bool,
     /// Whether a transaction on keys of several hash tags is performed tag by tag; otherwise it is refused.
     pub split_transactions: bool,
+    /// The node's pinned databases. The same on all nodes.
+    pub pinned_databases: Databases,
     /// Bytes for tombstones, all cores together; `None` for a share of the memory for items.
     pub tombstone_bytes_max: Option<u64>,
     /// Interval between probes of a member.
@@ -202,6 +205,7 @@ impl ClusterConfig {
             zone: String::new(),
             stale_reads: false,
             split_transactions: false,
+            pinned_databases: Databases::NONE,
             tombstone_bytes_max: None,
             listen,
             advertise: listen.into(),
@@ -309,13 +313,14 @@ impl ClusterConfig {
             fill_bytes_per_second: (self.rebalance_bytes_per_second / cores).max(1),
             core: core as u16,
             ring_hash: self.ring_hash,
+            pinned: self.pinned_databases,
             ..CoordinatorSettings::new(self.replication, hash_secret)
         }
     }
 
     /// The settings that all nodes of the cluster must share.
     pub fn terms(&self) -> Terms {
-        Terms::new(&self.name, self.ring(), self.replication)
+        Terms::new(&self.name, self.ring(), self.replication).pinning(self.pinned_databases)
     }
 
     /// Settings of failure detection.

@@ -34,7 +34,7 @@ pub use listener::{ListenerKind, Reach, TransportKind};
 use notifications::Notifications;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig};
-use ringlane_types::key::Database;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
 use size::Size;
@@ -123,6 +123,8 @@ pub struct Config {
     pub lfu: LfuConfig,
     /// Number of databases that clients can select, 1 to 16.
     pub databases: u8,
+    /// Those that are kept whole on one core and one preference list. Never the first.
+    pub pinned_databases: Databases,
     /// TTL of items stored without one. `None` keeps them forever.
     pub default_ttl: Option<Duration>,
     /// Concurrent connections of the whole node. One more gets an error and is closed.
@@ -311,6 +313,7 @@ impl Default for Config {
             eviction: Eviction::default(),
             lfu: LfuConfig::default(),
             databases: Database::COUNT_MAX as u8,
+            pinned_databases: Databases::NONE,
             default_ttl: None,
             connections_max: CONNECTIONS_MAX,
             redis_connections_max: None,
@@ -403,6 +406,7 @@ impl Config {
             body_bytes_streamed: self.queues.body_bytes_streamed,
             transaction_bytes_max: self.core_connection_memory() / 4,
             databases: self.databases,
+            pinned: self.pinned_databases,
         }
     }
 
@@ -478,6 +482,10 @@ impl Config {
                 self.databases,
                 Database::COUNT_MAX
             )
+        })?;
+        let can_be_pinned = |database: Database| (1..self.databases).contains(&database.number());
+        require(self.pinned_databases.iter().all(can_be_pinned), || {
+            format!("--pinned-databases: use numbers above 0 and below {}", self.databases)
         })?;
         require(self.default_ttl != Some(Duration::ZERO), || {
             "a default TTL of 0 would expire every item at once: omit it for no TTL".into()

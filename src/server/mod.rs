@@ -334,6 +334,7 @@ fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecr
     engine.pubsub = PubSub::new(config.pubsub());
     engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
     engine.shard.put_off_long_calls();
+    engine.pin_databases(config.pinned_databases);
     if config.journal.is_some() {
         engine.shard.expect_replay();
     }

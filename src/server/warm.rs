@@ -194,7 +194,8 @@ fn terms(config: &Config) -> MemoryTerms {
     let room_bytes = config.core_memory_bytes_max().unwrap_or(memory_bytes);
     MemoryTerms {
         format: MEMORY_FORMAT,
-        layout: memory_layout(),
+        // Pinned databases decide which core has an item.
+        layout: memory_layout() ^ u64::from(config.pinned_databases.to_bits()),
         node_id: cluster.map_or_else(String::new, |it| it.node_id.clone()),
         cores: config.core_count() as u32,
         memory_bytes,
@@ -286,6 +287,7 @@ fn reinsert(
     let reinsertion = Reinsertion {
         places: old.cores[0].notes().places,
         databases: fresh.terms.databases,
+        pinned: config.pinned_databases,
         hash_seed: fresh.hash_seed,
         now: Clock::start().now().max(old.seen()),
         is_any_read: is_any_read.clone(),

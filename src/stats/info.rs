@@ -82,6 +82,7 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
         process_id = snapshot.process.pid,
         run_id = super::slot_map::redis_id(&format!("run {}", snapshot.boot.0)),
         tcp_port = snapshot.config.port,
+        pinned_databases = snapshot.config.pinned_databases,
         server_time_usec = snapshot.now.as_millis() * 1000,
         uptime_in_seconds = uptime,
         uptime_in_days = uptime / 86_400,

@@ -7,11 +7,13 @@ use crate::THREE_COPIES;
 use crate::compact;
 use crate::live::Client;
 use crate::live::resp::command;
-use crate::nodes::{Cluster, wait_for};
+use crate::nodes::{Cluster, Node, wait_for};
 
 const KEYS: usize = 40;
 /// The first, which memcached's protocols use, and others.
 const DATABASES: [u8; 3] = [0, 5, 15];
+
+const PINNED: [&str; 4] = ["--pinned-databases", "4-5", "--cpus", "0,0"];
 
 /// What a node answers to a command of Redis' protocol: a line, or the string that it announces.
 fn ask(client: &mut Client, words: &[&str]) -> String {
@@ -68,7 +70,7 @@ fn store(cluster: &Cluster) {
 
 #[test]
 fn every_database_works_through_every_node_and_a_flush_takes_one() {
-    for flags in [&[][..], &THREE_COPIES] {
+    for flags in [&[][..], &THREE_COPIES, &PINNED] {
         let Some(cluster) = Cluster::form(3, flags) else { return };
         store(&cluster);
         all_are_there(&cluster, &DATABASES);
@@ -97,7 +99,7 @@ fn every_database_works_through_every_node_and_a_flush_takes_one() {
 
 #[test]
 fn all_databases_move_to_nodes_that_join_and_from_nodes_that_leave_or_die() {
-    let flags = ["--leave-timeout", "20s"];
+    let flags = ["--leave-timeout", "20s", "--pinned-databases", "15"];
     let Some(mut cluster) = Cluster::form(2, &flags) else { return };
     store(&cluster);
     cluster.grow().expect("a third node");
@@ -137,4 +139,31 @@ fn the_compact_protocol_selects_databases_of_a_cluster() {
             }
         }
     }
+}
+
+#[test]
+fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
+    let Some(cluster) = Cluster::form(3, &PINNED) else { return };
+    store(&cluster);
+    let mut sizes = Vec::new();
+    for node in cluster.up() {
+        let mut client = node.client();
+        select(&mut client, 5);
+        assert_eq!(ask(&mut client, &["MULTI"]), "+OK");
+        for number in 1..KEYS {
+            assert_eq!(ask(&mut client, &["STRLEN", &key(number)]), "+QUEUED");
+        }
+        assert_eq!(ask(&mut client, &["EXEC"]), format!("*{}", KEYS - 1));
+        (1..KEYS).for_each(|number| assert_eq!(client.line(), [":4", ":5"][number.min(10) / 10]));
+        assert_eq!(ask(&mut client, &["RENAME", "key1", "other"]), "+OK");
+        assert_eq!(ask(&mut client, &["RENAME", "other", "key1"]), "+OK");
+        assert!(ask(&mut client, &["MOVE", "key1", "1"]).starts_with("-CROSSSLOT"));
+        sizes.push(ask(&mut client, &["DBSIZE"]));
+    }
+    sizes.sort();
+    assert_eq!(sizes, [":0", ":0", &format!(":{KEYS}")]);
+
+    let mut other = Node::new("other", Some(&cluster.nodes[0]), &["--pinned-databases", "5"]);
+    other.start();
+    wait_for("the refusal", || cluster.nodes[0].said().contains("pinned databases differ"));
 }

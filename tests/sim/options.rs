@@ -6,6 +6,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use ringlane_cluster::quorum::Replication;
 use ringlane_ring::RingHash;
+use ringlane_types::key::Databases;
 
 /// A rule broken on purpose, to see that it is found out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +50,8 @@ pub struct Options {
     pub nodes: usize,
     pub cores: u16,
     pub ring_hash: RingHash,
+    /// Databases whose keys are kept together.
+    pub pinned: Databases,
     pub skew_max: i64,
     pub faults: bool,
     /// Whether the nodes keep their records in real shards.
@@ -103,6 +106,7 @@ impl Options {
             limited_reads: random.random_range(0..2) == 0,
             lies: seed.is_multiple_of(4),
             databases: if seed.is_multiple_of(3) { 3 } else { 1 },
+            pinned: Databases::NONE,
             replace_after: (seed % 5 < 2).then_some(Duration::from_secs(2)),
             contention: false,
             zones: [0, 0, 2, 3][random.random_range(0..4)],

@@ -464,11 +464,11 @@ impl World {
 
     /// Passes a client's request to a node.
     fn hand(&mut self, at: usize, asker: ClientRef, request: &Request<'_>) {
-        let consistency = self.consistency;
+        let (consistency, pinned) = (self.consistency, self.options.pinned);
         self.on(at, |node, now, linked, wants| {
-            let core = node.facts().core_of(request.key);
+            let core = node.facts().core_of(request.full_key().placed_as(pinned));
             node.on_core(core, now, linked, wants, |coordinator, turn| {
-                let place = coordinator.point_of(request.key);
+                let place = coordinator.point_of(request.full_key());
                 coordinator.request(asker, consistency, place, request, turn);
             });
         });

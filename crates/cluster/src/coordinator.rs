@@ -271,7 +271,7 @@ impl Coordinator {
             timers.set(Timer::AntiEntropy, Some(Instant::default()));
         }
         Self {
-            topology: Topology::new(me, boot, settings.replication, peers, hasher()),
+            topology: Topology::new(me, boot, &settings, peers, hasher()),
             clock: VersionClock::new(TieBreaker::of_slot(0), settings.retention.drift),
             operations: Operations::new(settings.operations_max),
             key_queues: KeyQueues::new(hasher()),
@@ -351,11 +351,11 @@ impl Coordinator {
     /// Where `key` is on the ring. With MD5 this is a tenth of a request's cost here, so it is
     /// computed once and passed on.
     #[inline]
-    pub fn point_of(&self, key: &[u8]) -> Point {
-        self.settings.ring_hash.point_of(key)
+    pub fn point_of(&self, key: Key<'_>) -> Point {
+        self.settings.ring_hash.point_of(self.topology.placed_as(key))
     }
 
-    /// Like [`Coordinator::point_of`] for each of `keys`, but cheaper.
+    /// Like [`Coordinator::point_of`] for each of `keys`, as they are [placed](Key::placed_as), but cheaper.
     #[inline]
     pub fn points_of<const N: usize>(&self, keys: &[&[u8]]) -> ArrayVec<Point, N> {
         self.settings.ring_hash.points_of(keys)
@@ -390,7 +390,7 @@ impl Coordinator {
         request: &Request<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        debug_assert!(point == self.point_of(request.key), "the caller computed it from the key");
+        debug_assert!(point == self.point_of(request.full_key()), "computed from the key");
         let bytes = codec::encoded_request_bytes(request);
         if self.holds_too_much(Origin::Client(asker), request.key.len() + bytes) {
             self.counters.busy += 1;
@@ -407,7 +407,7 @@ impl Coordinator {
             return turn.effects.answer(asker, &Response::QuorumNotReached { needed, reached: 0 });
         };
         let task = &mut operation.task;
-        let is_whole = task.set_keys(request);
+        let is_whole = task.set_keys(request, self.settings.pinned);
         assert!(is_whole, "the caller makes transactions of few steps on one tag");
         task.request.resize(bytes, 0);
         // Other nodes hash under their own secrets and must not learn this one's.

@@ -1,5 +1,5 @@
 //! What a node changes of requests that have arrived: it gives items a TTL that are stored without one, and
-//! finds databases that have changed places.
+//! finds databases that have changed places or are pinned.
 
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ impl Engine {
     pub(crate) fn note_adjustments(&mut self) {
         self.has_adjustments = self.config.default_ttl.is_some()
             || self.checks_rights
+            || self.has_unusual_owners()
             || self.service != crate::Service::Full
             || self.finishing.monitor.is_some()
             || !self.databases().is_identity()
@@ -36,6 +37,9 @@ impl Engine {
         beyond: &mut Option<Step<'b>>,
         now: Instant,
     ) {
+        if self.has_unusual_owners() {
+            self.pin_owners(batch);
+        }
         if self.is_tracking(session) {
             self.note_reads(session, batch);
         }

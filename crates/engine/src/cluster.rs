@@ -246,12 +246,12 @@ impl Engine {
 
     /// The ring position of `key`, if there is a ring.
     #[inline]
-    pub fn point(&self, key: &[u8]) -> Option<Point> {
+    pub fn point(&self, key: Key<'_>) -> Option<Point> {
         Some(self.coordinator()?.point_of(key))
     }
 
-    /// The ring positions of `keys`, like [`Engine::point`] but cheaper. `None` on a standalone
-    /// node.
+    /// The ring positions of `keys` as they are [placed](Key::placed_as), like [`Engine::point`] but
+    /// cheaper. None on a standalone node.
     #[inline]
     pub fn points<const N: usize>(&self, keys: &[&[u8]]) -> ArrayVec<Point, N> {
         self.coordinator().map_or_else(ArrayVec::new, |coordinator| coordinator.points_of(keys))

@@ -170,7 +170,7 @@ impl Engine {
                     break;
                 }
                 left -= 1;
-                point = self.point(request.key).filter(|at| !self.is_sole_replica(at));
+                point = self.point(request.full_key()).filter(|at| !self.is_sole_replica(at));
             }
             let is_read = request.operation.allowance().is_some();
             let is_due = position == 0 || deferred.form().may_overtake();

@@ -2,7 +2,7 @@
 
 use super::Engine;
 use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::hash::{KeyHash, core_of};
+use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::request::{Allowance, Operation, Request, Response};
 use ringlane_types::time::Instant;
@@ -28,10 +28,5 @@ impl Engine {
     /// The hash under which a key is stored that clients know in this database.
     pub fn stored_hash(&self, key: Key<'_>) -> KeyHash {
         self.databases().stored_hash(KeyHash::of_key(key, &self.config.hash_secret))
-    }
-
-    /// The core that owns a key.
-    pub fn core_of(&self, key: &[u8]) -> u32 {
-        core_of(key, self.config.hash_seed, self.config.core_count)
     }
 }

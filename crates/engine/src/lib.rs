@@ -26,7 +26,8 @@ use ringlane_protocol::{AdminCommand, Answer, Context, Decoder, Output, Reply, S
 use ringlane_pubsub::{PubSub, SubscriberId};
 use ringlane_shard::Shard;
 use ringlane_types::channel::Publication;
-use ringlane_types::hash::{KeyHash, core_of};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Databases;
 use ringlane_types::request::{Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::users::User;
@@ -53,6 +54,7 @@ mod login;
 mod monitor;
 mod output;
 mod perform;
+mod pinning;
 mod prefixes;
 mod progress;
 mod provenance;
@@ -257,6 +259,7 @@ pub struct Engine {
     /// Requests that users had no right to, for the caller to take.
     pub denials: Denials,
     checks_rights: bool,
+    pinned: Databases,
     service: Service,
     config: EngineConfig,
     transactions: Transactions,
@@ -284,6 +287,7 @@ impl Engine {
             room_budget: u32::MAX,
             denials: Denials::default(),
             checks_rights: false,
+            pinned: Databases::NONE,
             service: Service::Full,
             transactions: Transactions::new(&config.hash_secret),
             has_adjustments: config.default_ttl.is_some(),
@@ -295,12 +299,6 @@ impl Engine {
     /// The settings.
     pub fn config(&self) -> &EngineConfig {
         &self.config
-    }
-
-    /// The core that owns a request's key.
-    #[inline]
-    pub fn owner(&self, request: &Request<'_>) -> u32 {
-        core_of(request.key, self.config.hash_seed, self.config.core_count)
     }
 
     /// Processes whole requests from `input` until it ends or something stops it, and writes the
@@ -457,7 +455,7 @@ impl Engine {
                     if skip > 0 {
                         *at += session.drop_body(skip, input.len() - *at);
                     }
-                    let owner = self.owner(&request);
+                    let owner = self.usual_owner(&request);
                     if owner == self.config.core {
                         self.shard.prefetch_bucket(request.hash);
                     }

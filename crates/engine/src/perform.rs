@@ -104,7 +104,8 @@ impl Engine {
     /// The ring positions of this core's keys in `batch`.
     pub(super) fn points_of(&self, batch: &Batch<'_>) -> ArrayVec<Point, BATCH> {
         let own = batch.iter().filter(|asked| asked.owner == self.config.core);
-        let keys: ArrayVec<&[u8], BATCH> = own.map(|asked| asked.request.key).collect();
+        let keys: ArrayVec<&[u8], BATCH> =
+            own.map(|asked| asked.request.full_key().placed_as(self.pinned)).collect();
         self.points(&keys)
     }
 }

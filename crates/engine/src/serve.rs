@@ -57,8 +57,10 @@ impl Engine {
         self.prefetch(batch.iter().map(|(_, request)| request.hash));
         let mut points = ArrayVec::<Point, BATCH>::new();
         if self.cluster_part.is_some() {
-            let keys: ArrayVec<&[u8], BATCH> =
-                batch.iter().map(|(_, request)| request.key).collect();
+            let keys: ArrayVec<&[u8], BATCH> = batch
+                .iter()
+                .map(|(_, request)| request.full_key().placed_as(self.pinned))
+                .collect();
             points = self.points(&keys);
         }
         let mut points = points.into_iter();

@@ -371,7 +371,7 @@ impl Engine {
             return outbox.send(owner, sequence, consistency, &request);
         }
         let asker = outbox.asker(sequence);
-        let placed = (self.point(request.key), &request);
+        let placed = (self.point(request.full_key()), &request);
         let mut failure = Failure::default();
         let outcome = self.perform(
             || asker,

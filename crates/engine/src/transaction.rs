@@ -376,7 +376,7 @@ impl Engine {
     pub fn accept(&mut self, transaction: Box<Transaction>) {
         match transaction.phase {
             Phase::Locking if self.cluster_part.is_some() => {
-                self.transactions.replicating.accept(transaction);
+                self.transactions.replicating.accept(transaction, self.pinned);
             }
             Phase::Locking => self.transactions.locking.push_back(transaction),
             Phase::Following | Phase::Performing => {

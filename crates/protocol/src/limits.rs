@@ -1,6 +1,6 @@
 //! What decoders accept, as the configuration says.
 
-use ringlane_types::key::Database;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
 
 /// Limits of the decoders.
@@ -22,6 +22,8 @@ pub struct Limits {
     /// Number of databases that can be selected, 1 to
     /// [`Database::COUNT_MAX`].
     pub databases: u8,
+    /// Those that are kept whole on one core, and so cannot change places.
+    pub pinned: Databases,
     /// Replicas that agree to a read and to a write, by the code of their [`Consistency`].
     pub quorums: [(u8, u8); Consistency::COUNT],
 }
@@ -35,6 +37,7 @@ impl Default for Limits {
             body_bytes_streamed: 16 << 10,
             transaction_bytes_max: 8 << 20,
             databases: Database::COUNT_MAX as u8,
+            pinned: Databases::NONE,
             quorums: [(1, 1); Consistency::COUNT],
         }
     }

@@ -5,7 +5,8 @@
 //! the database is part of the [`KeyHash`](crate::hash::KeyHash), which costs database 0 nothing;
 //! a [`Key`] carries both where no hash is at hand, or where it means nothing: between nodes.
 //!
-//! Keys that share a *hash tag* share a core and nodes: see [`hash_tag`].
+//! Keys that share a *hash tag* share a core and nodes: see [`hash_tag`]. So do all keys of a *pinned* database:
+//! see [`Key::placed_as`].
 
 use std::ops::Deref;
 
@@ -159,6 +160,21 @@ impl Databases {
     }
 }
 
+/// None.
+impl Default for Databases {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
+/// Their numbers, with commas between them.
+impl std::fmt::Display for Databases {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let numbers: Vec<String> = self.iter().map(|it| it.number().to_string()).collect();
+        f.write_str(&numbers.join(","))
+    }
+}
+
 /// A key with its database. Dereferences to the key's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key<'b> {
@@ -166,6 +182,27 @@ pub struct Key<'b> {
     pub database: Database,
     /// The key itself.
     pub bytes: &'b [u8],
+}
+
+/// What stands for all keys of a pinned database.
+const PINNED_TAGS: [&[u8; 4]; Database::COUNT_MAX] = [
+    b"db00", b"db01", b"db02", b"db03", b"db04", b"db05", b"db06", b"db07", b"db08", b"db09",
+    b"db10", b"db11", b"db12", b"db13", b"db14", b"db15",
+];
+
+impl<'b> Key<'b> {
+    /// The bytes from which its core and its position on the ring are computed: its own, or the same for all keys
+    /// of its database if that is among the `pinned` ones.
+    #[inline]
+    pub fn placed_as(self, pinned: Databases) -> &'b [u8] {
+        if pinned.contains(self.database) { PINNED_TAGS[self.database.index()] } else { self.bytes }
+    }
+
+    /// The [`hash_tag`] of these bytes. Keys with one tag share a core and nodes.
+    #[inline]
+    pub fn tag(self, pinned: Databases) -> &'b [u8] {
+        hash_tag(self.placed_as(pinned))
+    }
 }
 
 impl Deref for Key<'_> {
@@ -246,6 +283,15 @@ mod tests {
         ] {
             assert_eq!(hash_tag(key.as_bytes()), tag.as_bytes(), "{key}");
         }
+    }
+
+    #[test]
+    fn the_keys_of_a_pinned_database_have_one_tag() {
+        let pinned = Databases::from_bits(0b110);
+        let tag = |number, bytes| Key { database: Database::from_bits(number), bytes }.tag(pinned);
+        assert_eq!([tag(1, b"a"), tag(1, b"{b}c"), tag(2, b"a")], [b"db01", b"db01", b"db02"]);
+        assert_eq!([tag(0, b"a"), tag(3, b"{b}c")], [b"a", b"b"]);
+        assert_eq!(pinned.to_string(), "1,2");
     }
 
     #[test]

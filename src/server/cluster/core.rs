@@ -176,7 +176,7 @@ impl CoreCluster {
         if config.hot_key_readers().is_some() {
             let requests_min = threshold.saturating_mul(STAYS_HOT);
             let hot = keys.iter().filter(|key| key.requests >= requests_min).take(HOT_POINTS_MAX);
-            for point in hot.filter_map(|hot| core.engine.point(&hot.key.bytes)) {
+            for point in hot.filter_map(|hot| core.engine.point(hot.key.get())) {
                 report(CoreEvent::Hot(point), mesh);
             }
         }

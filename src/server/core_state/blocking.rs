@@ -139,7 +139,7 @@ impl CoreState {
             client.asked = Some(at);
             self.waits.for_room.remove(&id);
             let (function, key, allowance) = (client.function, key.clone(), client.allowance);
-            let owner = self.engine.core_of(&key.bytes);
+            let owner = self.engine.core_of(key.get());
             return mesh.send(
                 owner,
                 CoreMessage::Wait(WaitMessage::Pop { home, id, function, key, allowance }),
@@ -154,7 +154,7 @@ impl CoreState {
         let client = WaitingClient { since: client.since, home, id };
         self.allow(id, SHORT);
         for key in keys {
-            let owner = self.engine.core_of(&key.bytes);
+            let owner = self.engine.core_of(key.get());
             mesh.send(owner, CoreMessage::Wait(WaitMessage::List { client, function, key }));
         }
     }
@@ -272,7 +272,7 @@ impl CoreState {
         if client.is_listed {
             for key in client.keys {
                 let client = WaitingClient { since: client.since, home, id };
-                let owner = self.engine.core_of(&key.bytes);
+                let owner = self.engine.core_of(key.get());
                 mesh.send(owner, CoreMessage::Wait(WaitMessage::Forget { client, key }));
             }
         }

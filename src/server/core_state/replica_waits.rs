@@ -139,7 +139,7 @@ impl CoreState {
                 let census = Census { replicas: query.wanted, ..*known };
                 let asker = CensusAsker { core, wait, key: at };
                 let question = CensusMessage::Ask(asker, key.clone(), census);
-                mesh.send(self.engine.core_of(&key.bytes), CoreMessage::Census(question));
+                mesh.send(self.engine.core_of(key.get()), CoreMessage::Census(question));
                 *asked += 1;
             }
         }

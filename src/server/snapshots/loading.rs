@@ -217,7 +217,8 @@ impl Reading<'_> {
                     record = SavedRecord::deletion(Key { database, ..record.key });
                 }
             }
-            let core = core_of(record.key.bytes, self.hash_seed, cores.len() as u32) as usize;
+            let placed = record.key.placed_as(self.node.config.pinned_databases);
+            let core = core_of(placed, self.hash_seed, cores.len() as u32) as usize;
             record.put(&mut batches[core]);
             if batches[core].len() >= BATCH_BYTES {
                 let empty = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 8);

@@ -58,6 +58,7 @@ impl Keeper {
             return Ok(());
         }
         let (replay, tally) = replayed.map_err(|error| directory.refusal(&error))?;
+        check_pinned(node, &replay.layout)?;
         if self.config.is_strict && tally.left_out > 0 {
             let count = tally.left_out;
             return Err(format!(
@@ -150,7 +151,8 @@ impl Keeper {
         let replay = recovery.replay(directory, base, goes_on, |change| {
             let concerned = match change {
                 JournalRecord::Key(key, _) => {
-                    &mut cores[core_of(key.bytes, hash_seed, count) as usize..][..1]
+                    let placed = key.placed_as(node.config.pinned_databases);
+                    &mut cores[core_of(placed, hash_seed, count) as usize..][..1]
                 }
                 _ => &mut cores[..],
             };
@@ -207,4 +209,16 @@ impl From<Unsettled> for Unsaved {
             Unsettled::Failed(why) => Self::Failed(why),
         }
     }
+}
+
+/// The log names keys by the database in which they are stored, which for a pinned one must be its own.
+fn check_pinned(node: &Node, layout: &JournalLayout) -> Result<(), String> {
+    let swapped = node.config.pinned_databases.iter().find(|it| layout.shown[it.index()] != *it);
+    swapped.map_or(Ok(()), |database| {
+        let number = database.number();
+        Err(format!(
+            "database {number} cannot be pinned, since the log has swapped it: start and stop \
+             the node once without --pinned-databases"
+        ))
+    })
 }

@@ -16,6 +16,7 @@ use ringlane_shard::{LastingMemory, Remains};
 use ringlane_snapshot::SavedRecord;
 use ringlane_types::DatabaseMap;
 use ringlane_types::hash::core_of;
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
 /// Bytes that are collected for a core, and how many such batches may wait there.
@@ -29,6 +30,7 @@ pub(super) struct Reinsertion {
     pub(super) places: DatabaseMap,
     /// Those of the new process.
     pub(super) databases: u32,
+    pub(super) pinned: Databases,
     pub(super) hash_seed: u64,
     /// What had expired by then stays so.
     pub(super) now: Instant,
@@ -52,7 +54,9 @@ impl Reinsertion {
             if u32::from(record.key.database.number()) >= self.databases {
                 return;
             }
-            let core = core_of(record.key.bytes, self.hash_seed, cores.len() as u32) as usize;
+            let core =
+                core_of(record.key.placed_as(self.pinned), self.hash_seed, cores.len() as u32)
+                    as usize;
             record.put(&mut batches[core]);
             if batches[core].len() >= BATCH_BYTES {
                 let _ = cores[core].send(mem::take(&mut batches[core]));

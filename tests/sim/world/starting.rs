@@ -94,6 +94,7 @@ impl World {
         let mut settings = CoordinatorSettings {
             compare_every: self.options.compare_every,
             ring_hash: self.options.ring_hash,
+            pinned: self.options.pinned,
             long_bytes: self.options.long_bytes,
             ..CoordinatorSettings::new(self.options.replication, secret)
         };

@@ -80,12 +80,15 @@ impl World {
         keys.sort();
         keys.dedup();
         for key in keys {
-            let replicas = view.ring().replicas(view.ring().point_of(&key.bytes));
+            let replicas = view
+                .ring()
+                .replicas(view.ring().point_of(key.get().placed_as(self.options.pinned)));
             let mut held = Vec::new();
             for index in replicas.iter() {
                 let member = view.member(*index).key;
                 let node = self.nodes.iter_mut().find(|node| node.key() == member)?;
-                let core = usize::from(node.facts().core_of(&key.bytes));
+                let core =
+                    usize::from(node.facts().core_of(key.get().placed_as(self.options.pinned)));
                 let record = node.cores[core].store.read(key.get(), now);
                 held.push(record.map_or(0, |record| record.version.0));
             }

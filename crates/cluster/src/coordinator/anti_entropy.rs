@@ -429,7 +429,7 @@ fn common_point(scope: &Scope, key: Key<'_>, topology: &Topology) -> Option<Poin
         return None;
     }
     let view = topology.view()?;
-    let point = view.ring().point_of(&key);
+    let point = view.ring().point_of(topology.placed_as(key));
     let both = view.holds(topology.me, topology.boot, point)
         && view.holds(scope.with.node, scope.boot, point);
     both.then_some(point)

@@ -106,7 +106,7 @@ impl Coordinator {
         let arguments = census.to_bytes();
         let operation = Command::Call(Call::new(Function::Census, Arguments(&arguments)));
         let request = Request { key: key.bytes, hash, operation };
-        self.request(asker, Consistency::One, self.point_of(key.bytes), &request, turn);
+        self.request(asker, Consistency::One, self.point_of(key), &request, turn);
     }
 
     /// A client's request has been performed under `version`.

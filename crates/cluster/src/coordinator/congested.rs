@@ -219,7 +219,7 @@ impl Coordinator {
             origin: Origin::Message(from),
             kind: Kind::Read,
             consistency: Consistency::Configured,
-            point: self.point_of(&key),
+            point: self.point_of(key),
             until: self.until(turn.now),
         };
         let Some(mut operation) = self.operations.begin(asked) else {

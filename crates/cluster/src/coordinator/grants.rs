@@ -125,7 +125,7 @@ impl Coordinator {
             LeaseMessage::Lease { ticket, stamp, duration, known, key } => {
                 if stamp == self.topology.stamp()
                     && duration <= LEASE_MAX
-                    && self.topology.pending_transfer(self.point_of(&key), 0).is_none()
+                    && self.topology.pending_transfer(self.point_of(key), 0).is_none()
                 {
                     self.grant(from, (ticket, key), duration, known, turn);
                 }

@@ -76,7 +76,7 @@ impl Coordinator {
         let Some(facts) = self.topology.facts(node) else { return };
         let effects = &mut *turn.effects;
         self.hints.hand_over(node, turn.now, |ticket, key, record| {
-            let to = Peer { node, core: facts.core_of(&key) };
+            let to = Peer { node, core: facts.core_of(self.topology.placed_as(key)) };
             if let Some(out) = effects.request_buffer(to, record.value_bytes()).open() {
                 Message::Merge { ticket, key, record: *record }.write(out);
             }

@@ -53,7 +53,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let mut keys = keys.peekable();
-        let Some(point) = keys.peek().map(|key| self.point_of(key)) else { return false };
+        let Some(point) = keys.peek().map(|key| self.point_of(*key)) else { return false };
         let lacking: Vec<_> = keys
             .filter(|key| self.must_fetch_key(*key, point, 0..u64::MAX, turn))
             .take(FETCHED_AHEAD_MAX)

@@ -15,7 +15,7 @@ use ringlane_ring::Point;
 use ringlane_types::call::Function;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
-use ringlane_types::key::{Database, Key, KeyBuf};
+use ringlane_types::key::{Database, Databases, Key, KeyBuf};
 use ringlane_types::request::{Allowance, Consistency, Operation as Command, Request};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::steps_of;
@@ -169,10 +169,10 @@ impl Task {
 
     /// Notes what `request` is about. False if it is a malformed transaction.
     #[inline]
-    pub(super) fn set_keys(&mut self, request: &Request<'_>) -> bool {
+    pub(super) fn set_keys(&mut self, request: &Request<'_>, pinned: Databases) -> bool {
         self.key.set(request.full_key());
         let Some(steps) = steps_of(&request.operation) else { return true };
-        self.transaction = Transaction::of(request, steps);
+        self.transaction = Transaction::of(request, steps, pinned);
         self.transaction.is_some()
     }
 

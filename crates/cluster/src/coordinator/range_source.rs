@@ -61,10 +61,11 @@ impl RangeSource {
         }
         let boot = facts.boot;
         let wants = |key: Key<'_>| {
-            if facts.core_of(&key) != from.core {
+            let placed = shared.topology.placed_as(key);
+            if facts.core_of(placed) != from.core {
                 return false;
             }
-            let point = placement.view.ring().point_of(&key);
+            let point = placement.view.ring().point_of(placed);
             match change {
                 Some((before, after)) => {
                     after.holds(from.node, boot, point)

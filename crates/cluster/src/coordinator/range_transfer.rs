@@ -356,7 +356,7 @@ impl RangeTransfers {
         };
         let mut others = Vec::new();
         let next = turn.store.scan(cursor, SWEEP_STEP, turn.now, &mut |scanned: Scanned<'_>| {
-            let point = view.ring().point_of(&scanned.key);
+            let point = view.ring().point_of(topology.placed_as(scanned.key));
             // A key that this node stands in for is kept while its own nodes are away.
             let theirs = !view.holds(topology.me, topology.boot, point)
                 && view.ring().replicas(point).iter().all(|node| {

@@ -189,7 +189,7 @@ impl Coordinator {
         if placement.transfers.is_empty() {
             return false;
         }
-        let point = self.point_of(&key);
+        let point = self.point_of(key);
         if self.topology.pending_transfer(point, 0).is_none() {
             return false;
         }

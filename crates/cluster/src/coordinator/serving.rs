@@ -64,7 +64,7 @@ impl Coordinator {
             operation.task.versioning = Versioning::Fixed(forward.after);
         }
         // Only a single write has a version of the asking node.
-        let is_whole = operation.task.set_keys(request)
+        let is_whole = operation.task.set_keys(request, self.settings.pinned)
             && !(forward.is_fixed && operation.task.transaction.is_some());
         operation.task.request.extend_from_slice(forward.request);
         self.start(operation, turn, |this, operation, turn| match waits {

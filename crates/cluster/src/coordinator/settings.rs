@@ -13,6 +13,7 @@ use super::Coordinator;
 use super::leases::{LeaseSettings, Leases};
 use ringlane_ring::RingHash;
 use ringlane_types::hash::HashSecret;
+use ringlane_types::key::Databases;
 
 /// Settings of one core's coordinator.
 #[derive(Clone, Debug)]
@@ -53,6 +54,8 @@ pub struct CoordinatorSettings {
     pub hash_secret: Rc<HashSecret>,
     /// How keys are placed on the ring.
     pub ring_hash: RingHash,
+    /// Databases that are kept whole on one preference list.
+    pub pinned: Databases,
 }
 
 impl CoordinatorSettings {
@@ -76,6 +79,7 @@ impl CoordinatorSettings {
             core: 0,
             hash_secret,
             ring_hash: RingHash::default(),
+            pinned: Databases::NONE,
         }
     }
 }

@@ -158,7 +158,7 @@ impl Bench {
         let asker = ClientRef { connection, sequence, ..ClientRef::default() };
         let request = Request { key, hash: KeyHash::of(key, &HashSecret::of_seed(0)), operation };
         self.with(|coordinator, turn| {
-            let point = coordinator.point_of(key);
+            let point = coordinator.point_of(key.into());
             coordinator.request(asker, Consistency::Configured, point, &request, turn);
         })
     }

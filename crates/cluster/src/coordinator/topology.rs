@@ -11,7 +11,7 @@ use super::super::roster::MemberData;
 use super::super::view::{Placement, RangeTransfer, View};
 use super::{HISTORY_MAX, Members};
 use ringlane_ring::Point;
-use ringlane_types::key::Key;
+use ringlane_types::key::{Databases, Key};
 use ringlane_types::time::Instant;
 
 /// How another node can be reached.
@@ -28,6 +28,7 @@ pub(super) struct Topology {
     pub me: NodeKey,
     pub boot: Boot,
     pub replication: Replication,
+    pub pinned: Databases,
     pub placement: Option<Placement>,
     /// Whether this boot is on the roster in effect.
     pub is_member: bool,
@@ -53,14 +54,15 @@ impl Topology {
     pub(super) fn new(
         me: NodeKey,
         boot: Boot,
-        replication: Replication,
+        settings: &super::CoordinatorSettings,
         peers: Peers,
         hasher: ahash::RandomState,
     ) -> Self {
         Self {
             me,
             boot,
-            replication,
+            replication: settings.replication,
+            pinned: settings.pinned,
             placement: None,
             is_member: false,
             history: VecDeque::new(),
@@ -208,7 +210,13 @@ impl Topology {
     /// The core of `node` that owns `key`.
     #[inline]
     pub(super) fn peer(&self, node: NodeKey, key: Key<'_>) -> Option<Peer> {
-        Some(Peer { node, core: self.facts(node)?.core_of(&key) })
+        Some(Peer { node, core: self.facts(node)?.core_of(self.placed_as(key)) })
+    }
+
+    /// What decides the nodes and the cores of `key`.
+    #[inline]
+    pub(super) fn placed_as<'k>(&self, key: Key<'k>) -> &'k [u8] {
+        key.placed_as(self.pinned)
     }
 
     /// Whether this boot of a node can be reached, whatever its circuit breaker says.

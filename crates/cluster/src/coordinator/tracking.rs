@@ -61,7 +61,7 @@ impl Coordinator {
         if !self.has_trackers() {
             return;
         }
-        let members = key.map(|key| self.topology.members(self.point_of(&key))).unwrap_or_default();
+        let members = key.map(|key| self.topology.members(self.point_of(key))).unwrap_or_default();
         let topology = &self.topology;
         // Whoever misses a change is told so when it asks again.
         self.trackers.others.retain(|&node, until| {

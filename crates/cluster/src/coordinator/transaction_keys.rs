@@ -6,7 +6,7 @@ use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::Turn;
 use super::phase::Write;
-use ringlane_types::key::{Key, KeyBuf, hash_tag};
+use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::Request;
 use ringlane_types::transaction::{STEPS_MAX, TransactionStep};
 
@@ -34,11 +34,11 @@ pub(super) struct KeyState {
 
 impl Transaction {
     /// The keys of these `steps` of `request`; `None` if they are malformed, too many, or not all of its tag.
-    pub(super) fn of(request: &Request<'_>, steps: &[u8]) -> Option<Box<Self>> {
+    pub(super) fn of(request: &Request<'_>, steps: &[u8], pinned: Databases) -> Option<Box<Self>> {
         let mut keys = vec![KeyBuf::from(request.full_key())];
         for step in TransactionStep::read_all(steps) {
             let key = step.ok()?.request.full_key();
-            if keys.len() > STEPS_MAX || hash_tag(&key) != hash_tag(request.key) {
+            if keys.len() > STEPS_MAX || key.tag(pinned) != request.full_key().tag(pinned) {
                 return None;
             }
             keys.push(key.into());

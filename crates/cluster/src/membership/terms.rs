@@ -4,6 +4,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::quorum::Replication;
 use ringlane_ring::RingParameters;
+use ringlane_types::key::Databases;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// What all members of a cluster must have in common, as digests.
@@ -20,6 +21,12 @@ impl Terms {
         let RingParameters { hash, points_per_weight, replicas } = ring;
         let text = format!("{hash:?} {points_per_weight} {replicas} {write} {read}");
         Self { cluster: xxh3_64(name.as_bytes()), parameters: xxh3_64(text.as_bytes()) }
+    }
+
+    /// The same terms, of a cluster that keeps each of these databases whole on one preference list.
+    #[must_use]
+    pub fn pinning(self, databases: Databases) -> Self {
+        Self { parameters: self.parameters ^ u64::from(databases.to_bits()), ..self }
     }
 
     /// Why a node with the terms `other` does not belong here; `None` if it does.
@@ -71,7 +78,7 @@ impl GossipRefusal {
         match self {
             GossipRefusal::Cluster => "it belongs to another cluster",
             GossipRefusal::Parameters => {
-                "its ring hash, points, replicas or quorums differ from this cluster's"
+                "its ring hash, points, replicas, quorums or pinned databases differ from this cluster's"
             }
             GossipRefusal::Key => "its cluster key is missing or differs",
             GossipRefusal::Replay => "its message was replayed, or its clock is far off",

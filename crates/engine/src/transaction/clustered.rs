@@ -16,7 +16,7 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::Data;
-use ringlane_types::key::{Key, hash_tag};
+use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Allowance, Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{
@@ -67,6 +67,8 @@ pub(super) struct Asking {
     is_storing: bool,
     /// It has its coordinator copy a value instead, whose later steps may be left out.
     is_copying: bool,
+    /// The databases whose keys have one tag.
+    pinned: Databases,
 }
 
 /// The requests on keys of one hash tag.
@@ -94,10 +96,11 @@ enum TagState {
 }
 
 impl Asking {
-    fn of<'r>(steps: impl Iterator<Item = TransactionStep<'r>>) -> Self {
-        let (mut asking, mut numbers) = (Self::default(), HashMap::new());
+    fn of<'r>(steps: impl Iterator<Item = TransactionStep<'r>>, pinned: Databases) -> Self {
+        let (mut asking, mut numbers) = (Self { pinned, ..Self::default() }, HashMap::new());
         for step in steps {
-            let number = *numbers.entry(hash_tag(step.request.key)).or_insert(asking.tags.len());
+            let number =
+                *numbers.entry(step.request.full_key().tag(pinned)).or_insert(asking.tags.len());
             if number == asking.tags.len() {
                 asking.tags.push(Tag::default());
             }
@@ -157,12 +160,12 @@ impl Part {
 
 impl Replicating {
     /// Takes over a transaction whose due part is of this core.
-    pub(super) fn accept(&mut self, mut transaction: Box<Transaction>) {
+    pub(super) fn accept(&mut self, mut transaction: Box<Transaction>, pinned: Databases) {
         let due = transaction.due;
         if transaction.parts[due].asking.tags.is_empty() {
             transaction.parts[due].asking = match transaction.copying_steps() {
-                Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter()) },
-                None => Asking::of(transaction.parts[due].steps()),
+                Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter(), pinned) },
+                None => Asking::of(transaction.parts[due].steps(), pinned),
             };
         }
         transaction.parts[due].asking.next = 0;
@@ -218,7 +221,8 @@ impl Engine {
             return Some(TOO_LONG);
         }
         let messages = parts.iter().flat_map(|part| part.requests.iter());
-        let mut tags = messages.map(|message| hash_tag(codec::decode_key(message).expect(OWN).0));
+        let mut tags = messages
+            .map(|message| codec::decode_request(message).expect(OWN).full_key().tag(self.pinned));
         let first = tags.next();
         (!may_split && tags.any(|tag| Some(tag) != first)).then_some(SEVERAL_SLOTS)
     }
@@ -253,7 +257,7 @@ impl Engine {
             *budget = budget.saturating_sub(work + quantum::of_input(transaction.bytes()));
             match next {
                 Some(core) => pass_on(core, transaction),
-                None => self.transactions.replicating.accept(transaction),
+                None => self.transactions.replicating.accept(transaction, self.pinned),
             }
         }
     }
@@ -292,7 +296,7 @@ impl Engine {
             let operation = Operation::Call(Call { function, arguments, allowance });
             let hash = self.shard.hash_key(first.full_key());
             let request = &Request { key: first.key, hash, operation };
-            let point = self.point(first.key).expect("there is a ring");
+            let point = self.point(first.full_key()).expect("there is a ring");
             let asker =
                 ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence };
             let demand = Demand { request, consistency: Consistency::Configured, point };
@@ -410,14 +414,14 @@ impl Transaction {
 
     /// Prepares what a transfer has to ask next: to store, or to read its values again. False if it is done.
     fn continue_transfer(&mut self) -> bool {
-        let Asking { readings, is_storing, is_copying, .. } = self.parts[0].asking;
+        let Asking { readings, is_storing, is_copying, pinned, .. } = self.parts[0].asking;
         let asking = match self.verdict {
             _ if is_copying => None,
             Verdict::Performed if !is_storing => self.plan_changes(),
             Verdict::Changed if readings + 1 < READINGS_MAX => {
                 self.start(self.granted);
                 self.forget_values();
-                Some(Asking { readings: readings + 1, ..Asking::of(self.parts[0].steps()) })
+                Some(Asking { readings: readings + 1, ..Asking::of(self.parts[0].steps(), pinned) })
             }
             Verdict::Changed => {
                 self.fail(CONTENDED);
@@ -451,6 +455,9 @@ impl Transaction {
             role: Role::Required,
             request: codec::decode_request(message).expect(OWN),
         });
-        Some(Asking { is_storing: true, ..Asking::of(conditions.chain(changes)) })
+        Some(Asking {
+            is_storing: true,
+            ..Asking::of(conditions.chain(changes), part.asking.pinned)
+        })
     }
 }

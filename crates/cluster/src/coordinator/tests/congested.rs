@@ -275,7 +275,7 @@ fn writes_of_replicas_that_wait_for_a_fetch_hold_bounded_memory() {
     let view = bench.view.clone();
     bench.with(|coordinator, turn| coordinator.view_changed(view, turn));
     let gained = |key: &String| {
-        let point = bench.coordinator.point_of(key.as_bytes());
+        let point = bench.coordinator.point_of(key.as_bytes().into());
         bench.coordinator.topology.pending_transfer(point, 0).is_some()
     };
     let key = (0..).map(|number| format!("key{number}")).find(gained).expect("one of them");

@@ -14,7 +14,8 @@ fn elsewhere() -> (Bench, String) {
 
 /// The nodes that have `key`, in the order in which they are asked.
 fn replicas(bench: &Bench, key: &str) -> [NodeKey; 2] {
-    let members = bench.coordinator.topology.members(bench.coordinator.point_of(key.as_bytes()));
+    let members =
+        bench.coordinator.topology.members(bench.coordinator.point_of(key.as_bytes().into()));
     [members[0].0, members[1].0]
 }
 

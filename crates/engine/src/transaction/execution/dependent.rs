@@ -21,7 +21,7 @@ use ringlane_protocol::{AdminAnswer, AdminCommand, Context, Reply, ReplyForm, St
 use ringlane_types::call::{Arguments, Call, CommonForm};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataWriter};
-use ringlane_types::key::{Database, Databases, Key, hash_tag};
+use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store};
 use ringlane_types::time::Deadline;
 use ringlane_types::transaction::{Link, LinkKind};
@@ -210,7 +210,7 @@ impl Engine {
         let deadline = self.config.default_ttl.map(|ttl| Deadline::at(context.now.after(ttl)));
         let (mut last, mut joins_tags) = (None, false);
         chained.links(database, context, |kind, mut request| {
-            let tag = hash_tag(request.key);
+            let tag = request.full_key().tag(self.pinned);
             let before = last.replace((kind, tag));
             joins_tags |= before.is_some_and(|(_, other)| other != tag);
             // Links of one kind can be performed in any order, but for those that look for the first element.
@@ -246,7 +246,7 @@ impl Engine {
             Dependent::Comparison(form, keys) => {
                 let (mut values, mut failure) = (Vec::new(), None);
                 for key in keys {
-                    match transaction.next_answer(self.core_of(key)) {
+                    match transaction.next_answer(self.core_of(Key { database, bytes: key })) {
                         Response::Hit(hit) => values.push(hit.value.to_vec()),
                         Response::Miss => values.push(Vec::new()),
                         Response::WrongType => {}

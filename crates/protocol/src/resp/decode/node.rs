@@ -155,7 +155,12 @@ impl<'b> Invocation<'b, '_> {
         let [first, second] = [number("first")?, number("second")?].map(|number| {
             u64::try_from(number).ok().and_then(|number| self.context.limits.database(number))
         });
-        first.zip(second).map(Into::into).ok_or("ERR DB index is out of range".into())
+        let (first, second) = first.zip(second).ok_or("ERR DB index is out of range")?;
+        let pinned = self.context.limits.pinned;
+        if first != second && (pinned.contains(first) || pinned.contains(second)) {
+            return Err("ERR a pinned database cannot be swapped: see --pinned-databases".into());
+        }
+        Ok([first, second])
     }
 }
 
