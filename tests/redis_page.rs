@@ -23,6 +23,11 @@ fn difference(command: RespCommand) -> &'static str {
     match command {
         Set => "`IFEQ` is that of Valkey 8.1 and Redis 8.4.",
         Digest => "Of Redis 8.4.",
+        PfAdd => "The string is that of Redis, and dense beyond 3,000 bytes.",
+        PfCount => "Only reads: the count is not cached in the string.",
+        GeoSearch | GeoRadius | GeoRadiusRo | GeoRadiusByMember | GeoRadiusByMemberRo => {
+            "Places come in another order if none is asked for, and `ANY` may choose others."
+        }
         DelIfEq => "Of Valkey 9.",
         IncrEx => "Of Redis 8.8.",
         IncrByFloat => "Adds exactly; refuses hexadecimal numbers, and those beyond 1.8e308.",
@@ -163,9 +168,9 @@ fn difference(command: RespCommand) -> &'static str {
 const MISSING: &[(&str, &str)] = &[
     (
         "Not written yet",
-        "BLMOVE BLMPOP BRPOPLPUSH BZMPOP GEOADD GEODIST GEOHASH GEOPOS \
-         GEORADIUS GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO GEORADIUS_RO GEOSEARCH GEOSEARCHSTORE LMOVE \
-         LMPOP PFADD PFCOUNT PFDEBUG PFMERGE PFSELFTEST RPOPLPUSH SDIFF SDIFFSTORE SINTER SINTERCARD \
+        "BLMOVE BLMPOP BRPOPLPUSH BZMPOP \
+         GEOSEARCHSTORE LMOVE \
+         LMPOP PFDEBUG PFMERGE PFSELFTEST RPOPLPUSH SDIFF SDIFFSTORE SINTER SINTERCARD \
          SINTERSTORE SMOVE SORT SORT_RO SUNION SUNIONSTORE XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO \
          XLEN XPENDING XRANGE XREAD XREADGROUP XREVRANGE XSETID XTRIM ZDIFF ZDIFFSTORE ZINTER ZINTERCARD \
          ZINTERSTORE ZMPOP ZRANGESTORE ZUNION ZUNIONSTORE",

@@ -15,6 +15,7 @@ use ringlane_types::data::DataWriter;
 
 mod blocks;
 mod copying;
+mod geo;
 mod hashes;
 mod labels;
 mod layout;
@@ -244,6 +245,14 @@ impl<M: Memory> Run<'_, '_, M> {
             ZPopMax => self.pop_ranked(true),
             ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => self.remove_ranked(function),
             ZRandMember => self.sample(),
+            GeoAdd => self.add_places(),
+            GeoPos => self.list_each(Self::place),
+            GeoHash => self.list_each(Self::geohash),
+            GeoDist => self.distance(),
+            GeoSearch | GeoRadius | GeoRadiusByMember => self.search_places(function),
+            GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored => {
+                self.search_places(function)
+            }
             _ => unreachable!("{function:?} works on no collection"),
         }
     }

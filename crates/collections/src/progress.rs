@@ -1,5 +1,6 @@
 //! How long a slice is, and what is kept from one to the next.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
@@ -38,6 +39,8 @@ pub struct SliceProgress {
     pub(crate) searched: usize,
     /// The elements that it has found or drawn.
     pub(crate) indexes: Vec<usize>,
+    /// The places that it has found and not answered yet: what orders them, and their ranks.
+    pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
 }
 

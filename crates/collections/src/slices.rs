@@ -35,7 +35,7 @@ impl<M: Memory> Run<'_, '_, M> {
     }
 
     /// Counts elements that were handled one by one, with this many bytes. True if the slice is over.
-    fn spend(&mut self, elements: usize, bytes: usize) -> bool {
+    pub(crate) fn spend(&mut self, elements: usize, bytes: usize) -> bool {
         self.time_left =
             self.time_left.saturating_sub(elements * SINGLED_BYTES + bytes / COPIED_BYTES);
         self.time_left == 0 && self.context.pace == Pace::Sliced

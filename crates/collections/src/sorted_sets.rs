@@ -19,7 +19,7 @@ const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
 
 /// When ZADD changes something.
 #[derive(Clone, Copy, Debug, Default)]
-struct Conditions {
+pub(crate) struct Conditions {
     only_new: bool,
     only_present: bool,
     only_greater: bool,
@@ -28,9 +28,21 @@ struct Conditions {
     adds: bool,
 }
 
+impl Conditions {
+    /// Whether they ask for members that are both new and present.
+    pub(crate) fn contradict(self) -> bool {
+        self.only_new && self.only_present
+    }
+
+    /// Whether a member counts for the answer.
+    pub(crate) fn count(self, scored: Scored) -> bool {
+        matches!((scored, self.counts_changes), (Scored::New(_), _) | (Scored::Changed(_), true))
+    }
+}
+
 /// What has become of a member.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Scored {
+pub(crate) enum Scored {
     New(f64),
     Changed(f64),
     Same(f64),
@@ -54,7 +66,7 @@ fn show(answer: &mut DataWriter<'_>, element: &[u8], with_score: bool) {
 }
 
 impl<M: Memory> Run<'_, '_, M> {
-    fn score_of(&self, name: &[u8]) -> Option<f64> {
+    pub(crate) fn score_of(&self, name: &[u8]) -> Option<f64> {
         let set = &self.collection.elements;
         if set.is_packed() {
             let mut found = None;
@@ -153,7 +165,7 @@ impl<M: Memory> Run<'_, '_, M> {
         self.has_changed = true;
     }
 
-    fn put_score(
+    pub(crate) fn put_score(
         &mut self,
         name: &[u8],
         given: f64,
@@ -188,33 +200,37 @@ impl<M: Memory> Run<'_, '_, M> {
         Ok(Scored::Changed(new))
     }
 
+    /// Reads the options of ZADD, or only those that need not `compare` scores.
+    pub(crate) fn conditions(&mut self, compare: bool) -> Conditions {
+        let (mut conditions, mut rest) = (Conditions::default(), self.arguments);
+        while let Some(option) = rest.next() {
+            let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
+            *match option {
+                _ if is(b"NX") => &mut conditions.only_new,
+                _ if is(b"XX") => &mut conditions.only_present,
+                _ if is(b"CH") => &mut conditions.counts_changes,
+                _ if compare && is(b"GT") => &mut conditions.only_greater,
+                _ if compare && is(b"LT") => &mut conditions.only_less,
+                _ if compare && is(b"INCR") => &mut conditions.adds,
+                _ => break,
+            } = true;
+            self.arguments = rest;
+        }
+        conditions
+    }
+
     /// ZADD.
     pub(crate) fn add_scored(&mut self) -> Outcome {
-        let mut conditions = Conditions::default();
-        let mut pairs = self.arguments;
-        while let Some(option) = self.option() {
-            match &option[..] {
-                b"NX" => conditions.only_new = true,
-                b"XX" => conditions.only_present = true,
-                b"GT" => conditions.only_greater = true,
-                b"LT" => conditions.only_less = true,
-                b"CH" => conditions.counts_changes = true,
-                b"INCR" => conditions.adds = true,
-                _ => break,
-            }
-            pairs = self.arguments;
-        }
+        let conditions = self.conditions(true);
         if !self.is_resumed() {
-            check_pairs(conditions, pairs)?;
+            check_pairs(conditions, self.arguments)?;
         }
-        self.arguments = pairs;
         self.check_arguments()?;
         let (adds, mut last) = (conditions.adds, Scored::Refused);
         let counted = self.for_arguments(|run| {
             let (score, name) = (run.argument()?, run.argument()?);
             last = run.put_score(name, read(score).ok_or(NO_FLOAT)?, conditions)?;
-            let is_changed = matches!(last, Scored::Changed(_));
-            Ok(matches!(last, Scored::New(_)) || (is_changed && conditions.counts_changes))
+            Ok(conditions.count(last))
         })?;
         match last {
             Scored::Refused if adds => self.answer.null(),
@@ -335,12 +351,12 @@ impl<M: Memory> Run<'_, '_, M> {
 
 /// Refuses a ZADD that would fail halfway.
 fn check_pairs(conditions: Conditions, pairs: Arguments<'_>) -> Outcome {
-    let Conditions { only_new, only_present, only_greater, only_less, adds, .. } = conditions;
+    let Conditions { only_new, only_greater, only_less, adds, .. } = conditions;
     let count = pairs.count();
     if count == 0 || !count.is_multiple_of(2) {
         return Err(SYNTAX);
     }
-    if only_new && only_present {
+    if conditions.contradict() {
         return Err("ERR XX and NX options at the same time are not compatible");
     }
     if (only_new && (only_greater || only_less)) || (only_greater && only_less) {

@@ -22,6 +22,7 @@ mod bits;
 mod chain;
 mod decimal;
 mod expiry;
+mod hyperloglog;
 mod incr_ex;
 mod strings;
 mod subsequence;
@@ -29,6 +30,7 @@ mod subsequence;
 pub use bits::{combine_bits, fault_of_bounds};
 pub use chain::{Chain, Perform};
 pub use decimal::sum as sum_of_decimals;
+pub use hyperloglog::HyperLogLog;
 pub use strings::range_answer_bytes;
 pub use subsequence::{COMMON_STEPS_MAX, COMMON_TOO_LONG, common_steps, common_subsequence};
 
@@ -152,6 +154,8 @@ pub fn run(
         Function::Object => strings::object(&mut arguments, item, &mut answer),
         Function::Digest => strings::digest(item, &mut answer),
         Function::StrLen => strings::length(item, &mut answer),
+        Function::PfAdd => hyperloglog::add(arguments, item, context, value, &mut answer),
+        Function::PfCount => hyperloglog::count(item, &mut answer),
         Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),
         Function::Census => Err("ERR only a coordinator counts replicas"),
         Function::Transaction => Err("ERR only a coordinator performs transactions"),

@@ -165,7 +165,7 @@ pub(super) fn overwritten(
 }
 
 /// The new value with the metadata of the old one.
-fn kept(item: Option<&Item<'_>>, context: &CallContext) -> Change {
+pub(super) fn kept(item: Option<&Item<'_>>, context: &CallContext) -> Change {
     match item {
         Some(item) => Change::Replace { flags: item.flags, deadline: item.deadline },
         None => Change::Replace { flags: 0, deadline: context.default_deadline() },

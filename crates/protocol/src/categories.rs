@@ -34,6 +34,13 @@ pub(crate) const READ_SORTED_SET: Categories =
     Categories::READ.and(Categories::SORTED_SET).and(Categories::FAST);
 pub(crate) const WRITE_SORTED_SET: Categories =
     Categories::WRITE.and(Categories::SORTED_SET).and(Categories::FAST);
+pub(crate) const READ_GEO: Categories = Categories::READ.and(Categories::GEO).and(Categories::SLOW);
+pub(crate) const WRITE_GEO: Categories =
+    Categories::WRITE.and(Categories::GEO).and(Categories::SLOW);
+pub(crate) const READ_HLL: Categories =
+    Categories::READ.and(Categories::HYPERLOGLOG).and(Categories::SLOW);
+pub(crate) const WRITE_HLL: Categories =
+    Categories::WRITE.and(Categories::HYPERLOGLOG).and(Categories::FAST);
 pub(crate) const WAIT_LIST: Categories = Categories::WRITE.and(Categories::LIST).and(WAIT);
 pub(crate) const WAIT_SORTED_SET: Categories =
     Categories::WRITE.and(Categories::SORTED_SET).and(WAIT);

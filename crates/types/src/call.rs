@@ -42,9 +42,11 @@ impl<'b> Call<'b> {
             | Function::BitCount
             | Function::BitPos
             | Function::Digest
+            | Function::PfCount
             | Function::GetRange
             | Function::DelIfEq
             | Function::Set => true,
+            Function::PfAdd => self.has_many_arguments(),
             _ => self.goes_through_elements(),
         }
     }
@@ -60,6 +62,8 @@ impl<'b> Call<'b> {
                 true
             }
             ZRange | ZRangeByScore | ZRangeByLex => true,
+            GeoSearch | GeoRadius | GeoRadiusByMember => true,
+            GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored => true,
             ZRevRange | ZRevRangeByScore | ZRevRangeByLex => true,
             _ => false,
         }
@@ -304,6 +308,30 @@ functions! {
     ZRandMember = 149, Read;
     /// Returns some members of a sorted set and where to go on.
     ZScan = 150, Read;
+    /// Adds places to a sorted set.
+    GeoAdd = 166, Write;
+    /// Returns where members of a sorted set are.
+    GeoPos = 167, Read;
+    /// Returns the distance between two members of a sorted set.
+    GeoDist = 168, Read;
+    /// Returns the geohashes of members of a sorted set.
+    GeoHash = 169, Read;
+    /// Returns the members of a sorted set within a circle or box.
+    GeoSearch = 170, Read;
+    /// Returns the members of a sorted set around a place.
+    GeoRadius = 171, Read;
+    /// Returns the members of a sorted set around one of them.
+    GeoRadiusByMember = 172, Read;
+    /// Returns what GEOSEARCHSTORE stores: members with their scores.
+    GeoSearchScored = 173, Read;
+    /// The same for GEORADIUS with STORE or STOREDIST.
+    GeoRadiusScored = 174, Read;
+    /// The same for GEORADIUSBYMEMBER.
+    GeoRadiusByMemberScored = 175, Read;
+    /// Adds elements to a HyperLogLog.
+    PfAdd = 192, Write;
+    /// Returns about how many different elements a HyperLogLog has seen.
+    PfCount = 193, Read;
 }
 
 /// How the bits of several values are combined.

@@ -138,6 +138,10 @@ categories! {
     HASH "hash" = 15;
     /// Works on sorted sets.
     SORTED_SET "sortedset" = 16;
+    /// Works on places.
+    GEO "geo" = 17;
+    /// Works on HyperLogLogs.
+    HYPERLOGLOG "hyperloglog" = 18;
 }
 
 impl Categories {

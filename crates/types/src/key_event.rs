@@ -45,6 +45,8 @@ events! {
     IncrBy = "incrby", '$';
     /// Its decimal number has changed.
     IncrByFloat = "incrbyfloat", '$';
+    /// Its HyperLogLog has seen more elements.
+    PfAdd = "pfadd", '$';
     /// It has more elements at its beginning.
     LPush = "lpush", 'l';
     /// It has more elements at its end.
@@ -143,7 +145,8 @@ impl KeyEvent {
                 Function::SAdd => Self::SAdd,
                 Function::SRem => Self::SRem,
                 Function::SPop => Self::SPop,
-                Function::ZAdd => Self::ZAdd,
+                Function::ZAdd | Function::GeoAdd => Self::ZAdd,
+                Function::PfAdd => Self::PfAdd,
                 Function::ZRem => Self::ZRem,
                 Function::ZPopMin => Self::ZPopMin,
                 Function::ZPopMax => Self::ZPopMax,

@@ -15,6 +15,7 @@ use crate::categories::{
     READ_SORTED_SET, RESTORE, SCAN, WAIT_LIST, WAIT_SORTED_SET, WRITE, WRITE_BITS, WRITE_HASH,
     WRITE_KEY, WRITE_LIST, WRITE_SET, WRITE_SORTED_SET,
 };
+use crate::categories::{READ_GEO, READ_HLL, WRITE_GEO, WRITE_HLL};
 use ringlane_types::ValueType;
 use ringlane_types::call::Function;
 use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys};
@@ -104,7 +105,7 @@ const fn text(name: &'static [u8]) -> &'static str {
 }
 
 /// Longest name of a command.
-const NAME_BYTES_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 20;
 
 impl RespCommand {
     /// The command with this name, in whatever case.
@@ -140,6 +141,7 @@ impl RespCommand {
         self.spec().function.is_some_and(|function| {
             matches!(function.value_type(), ValueType::Hash | ValueType::SortedSet)
                 && !matches!(function, Function::HScan | Function::ZScan)
+                && !self.spec().command.categories.contain(Categories::GEO)
         })
     }
 
@@ -241,6 +243,10 @@ commands! {
     GetBit b"GETBIT" 3 "KEY OFFSET", Read, Keys::FIRST, Each, READ_BITS => GetBit;
     /// Changes a bit of a value.
     SetBit b"SETBIT" 4 "KEY OFFSET 0|1", Write, Keys::FIRST, Each, WRITE_BITS => SetBit;
+    /// Adds elements to a HyperLogLog.
+    PfAdd b"PFADD" -2 "KEY [ELEMENT...]", Write, Keys::FIRST, Each, WRITE_HLL => PfAdd;
+    /// Returns about how many different elements a HyperLogLog has seen.
+    PfCount b"PFCOUNT" 2 "KEY", Read, Keys::FIRST, Each, READ_HLL => PfCount;
     /// Counts the bits that are set.
     BitCount b"BITCOUNT" -2 "KEY [START [END [BYTE|BIT]]]", Read, Keys::FIRST, Each, READ_BITS => BitCount;
     /// Finds the first bit that is set, or is not.
@@ -516,6 +522,24 @@ commands! {
     ZRemRangeByLex b"ZREMRANGEBYLEX" 4 "KEY MIN MAX", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZRemRangeByLex;
     /// Returns random members of a sorted set.
     ZRandMember b"ZRANDMEMBER" -2 "KEY [COUNT [WITHSCORES]]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRandMember;
+    /// Adds places to a sorted set, or moves them.
+    GeoAdd b"GEOADD" -5 "KEY [NX|XX] [CH] LONGITUDE LATITUDE MEMBER...", Write, Keys::FIRST, Each, WRITE_GEO => GeoAdd;
+    /// Returns the longitude and latitude of places.
+    GeoPos b"GEOPOS" -2 "KEY [MEMBER...]", Read, Keys::FIRST, Each, READ_GEO => GeoPos;
+    /// Returns the distance between two places.
+    GeoDist b"GEODIST" -4 "KEY MEMBER MEMBER [M|KM|FT|MI]", Read, Keys::FIRST, Each, READ_GEO => GeoDist;
+    /// Returns the geohashes of places.
+    GeoHash b"GEOHASH" -2 "KEY [MEMBER...]", Read, Keys::FIRST, Each, READ_GEO => GeoHash;
+    /// Returns the places within a circle or box.
+    GeoSearch b"GEOSEARCH" -7 "KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]", Read, Keys::FIRST, Each, READ_GEO => GeoSearch;
+    /// Returns the places around a point.
+    GeoRadius b"GEORADIUS" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadius;
+    /// Returns the places around a point, and never stores them.
+    GeoRadiusRo b"GEORADIUS_RO" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadius;
+    /// Returns the places around one of them.
+    GeoRadiusByMember b"GEORADIUSBYMEMBER" -5 "KEY MEMBER RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadiusByMember;
+    /// Returns the places around one of them, and never stores them.
+    GeoRadiusByMemberRo b"GEORADIUSBYMEMBER_RO" -5 "KEY MEMBER RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadiusByMember;
     /// Iterates over the members of a sorted set.
     ZScan b"ZSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER] [NOSCORES]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZScan;
     /// Takes the first element of the first list that has one, and waits for it.

@@ -499,7 +499,7 @@ impl RespDecoder {
             None if spec.categories.contain(Categories::KEYSPACE) => call.on_key()?,
             None => call.on_string()?,
         };
-        let form = RespForm::new(call.command, call.version3);
+        let form = RespForm::new(call.command, call.version3).of_call(call.arguments);
         if call.command == RespCommand::Dump {
             // The hash of a whole value is computed as it is answered. A byte stays for the pause.
             self.facts.set(Facts::PAUSES, true);

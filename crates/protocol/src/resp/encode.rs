@@ -1,7 +1,7 @@
 //! Responses to answers.
 
 use super::dump::{DUMPED_BYTES_MAX, TAIL_BYTES, tail};
-use super::{RespCommand, RespForm};
+use super::{LISTED, RespCommand, RespForm};
 use crate::gather::{Failure, Gathered};
 use crate::line_buffer::LineBuffer;
 use crate::{AdminAnswer, Output, Reply};
@@ -224,6 +224,7 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
         let same = &before[..before.len() - rest.0.len()];
         match item {
             DataItem::List(2) if has_pairs => {}
+            DataItem::Null if form.marks & LISTED != 0 => encode_no_list(form, out),
             DataItem::Null => out.bytes(b"$-1\r\n"),
             DataItem::Boolean(yes) => number(b":", yes.into(), out),
             DataItem::Map(pairs) => number(b"*", 2 * pairs as i64, out),

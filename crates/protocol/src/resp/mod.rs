@@ -66,7 +66,7 @@ pub struct RespForm {
     pub command: RespCommand,
     /// Whether the client understands version 3.
     pub version3: bool,
-    /// [`TRACKED`], [`RELAXED`], [`NOT_FIRST`] and [`NOT_LAST`], in one byte so that a form has eight.
+    /// [`TRACKED`], [`RELAXED`], [`LISTED`], [`NOT_FIRST`] and [`NOT_LAST`], in one byte so that a form has eight.
     marks: u8,
     /// The elements of the list that begins with this answer; 0 if none does, [`NO_ANSWER`] if nothing is
     /// written.
@@ -77,6 +77,8 @@ pub struct RespForm {
 const TRACKED: u8 = 1;
 /// The client is content with what one replica has.
 const RELAXED: u8 = 2;
+/// The client expects a list: version 2 has another null for that.
+const LISTED: u8 = 16;
 /// Another key of the command comes before the one that this answers.
 const NOT_FIRST: u8 = 4;
 /// Another one comes after it.
@@ -101,6 +103,17 @@ impl RespForm {
     #[must_use]
     pub(crate) fn tracked(self) -> Self {
         Self { marks: self.marks | TRACKED, ..self }
+    }
+
+    /// The form of the answer to a function with these arguments.
+    #[must_use]
+    pub(crate) fn of_call(self, arguments: Arguments<'_>) -> Self {
+        let is_listed = match self.command {
+            RespCommand::LPop | RespCommand::RPop => !arguments.0.is_empty(),
+            RespCommand::ZRank | RespCommand::ZRevRank => { arguments }.nth(1).is_some(),
+            command => command == RespCommand::GeoPos,
+        };
+        Self { marks: self.marks | if is_listed { LISTED } else { 0 }, ..self }
     }
 
     /// The form of a read that any one replica may answer.

@@ -121,7 +121,10 @@ fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
     let times = |count: usize, bytes: usize| count.saturating_mul(bytes + SHORT_ANSWER_BYTES);
     match (call.function, { call.arguments }.next().and_then(integer)) {
         (HMGet, _) => times(call.arguments.count(), value_bytes),
-        (SMIsMember | ZMScore, _) => times(call.arguments.count(), 0),
+        (SMIsMember | ZMScore | GeoHash, _) => times(call.arguments.count(), 0),
+        (GeoPos, _) => times(call.arguments.count(), SHORT_ANSWER_BYTES),
+        // A place of nine bytes can be answered with four numbers.
+        (GeoSearch | GeoRadius | GeoRadiusByMember, _) => value_bytes.saturating_mul(16),
         (HRandField | SRandMember | ZRandMember, Some(count @ ..0)) => {
             times(count.unsigned_abs() as usize, value_bytes)
         }

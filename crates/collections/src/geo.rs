@@ -1,0 +1,181 @@
+//! Commands on places, which are the members of a sorted set.
+
+use crate::layout::score;
+use crate::limits::LONG_ANSWER;
+use crate::memory::Memory;
+use crate::progress::PAUSED;
+use crate::ranges::Bound;
+use crate::run::{Outcome, Run, SYNTAX};
+use crate::scores::written;
+use crate::sorted_sets::member;
+use grid::{Area, Point};
+use query::{Centre, Query, point, unit};
+use ringlane_types::call::Function;
+use ringlane_types::data::DataWriter;
+
+mod grid;
+mod query;
+
+/// What a match takes while it waits for its place in the answer.
+const MATCH_BYTES: usize = 32;
+
+impl<M: Memory> Run<'_, '_, M> {
+    /// GEOADD.
+    pub(crate) fn add_places(&mut self) -> Outcome {
+        let conditions = self.conditions(false);
+        if !self.is_resumed() {
+            let (mut rest, count) = (self.arguments, self.arguments.count());
+            if count == 0 || !count.is_multiple_of(3) || conditions.contradict() {
+                return Err(SYNTAX);
+            }
+            while !rest.0.is_empty() {
+                point(&mut rest)?;
+                rest.next();
+            }
+        }
+        self.check_arguments()?;
+        let counted = self.for_arguments(|run| {
+            let (score, name) = (point(&mut run.arguments)?.score(), run.argument()?);
+            Ok(conditions.count(run.put_score(name, score, conditions)?))
+        })?;
+        self.answer.integer(counted);
+        Ok(())
+    }
+
+    fn next_place(&mut self) -> Result<Option<Point>, &'static str> {
+        let name = self.argument()?;
+        Ok(self.score_of(name).map(Point::of_score))
+    }
+
+    /// One answer of GEOPOS.
+    pub(crate) fn place(&mut self) -> Outcome {
+        match self.next_place()? {
+            Some(point) => show_point(&mut self.answer, point),
+            None => self.answer.null(),
+        }
+        Ok(())
+    }
+
+    /// One answer of GEOHASH.
+    pub(crate) fn geohash(&mut self) -> Outcome {
+        match self.next_place()? {
+            Some(point) => self.answer.bytes(&point.geohash()),
+            None => self.answer.null(),
+        }
+        Ok(())
+    }
+
+    /// GEODIST.
+    pub(crate) fn distance(&mut self) -> Outcome {
+        let places = (self.next_place()?, self.next_place()?);
+        let name = self.arguments.next();
+        if self.arguments.next().is_some() {
+            return Err(SYNTAX);
+        }
+        let unit = name.map_or(Ok(1.0), unit)?;
+        match places {
+            (Some(one), Some(other)) => show_distance(&mut self.answer, one.distance(other) / unit),
+            _ => self.answer.null(),
+        }
+        Ok(())
+    }
+
+    /// GEOSEARCH, GEORADIUS and their like.
+    pub(crate) fn search_places(&mut self, function: Function) -> Outcome {
+        let query = Query::read(function, self.arguments)?;
+        let centre = match query.centre.expect("it was checked") {
+            Centre::Point(point) => point,
+            Centre::Member(_) if self.is_empty() => Point::default(),
+            Centre::Member(name) => {
+                let score = self.score_of(name).ok_or("ERR could not decode requested zset member");
+                Point::of_score(score?)
+            }
+        };
+        let area = query.area.expect("it was checked");
+        // The tally counts the cells that have been searched.
+        let cells = area.cells(centre);
+        while let Some(cell) = cells.get(self.progress.tally) {
+            self.search_cell((cell.start, cell.end), (&query, area, centre))?;
+            (self.progress.tally, self.progress.position) = (self.progress.tally + 1, 0);
+            if self.progress.tally == cells.len() {
+                self.expect(self.progress.matches.len())?;
+                self.answer.list(self.progress.matches.len());
+            }
+        }
+        while let Some((_, rank)) = self.progress.matches.pop_first()
+            && self.answer_fits()
+        {
+            let element = self.collection.elements.at_index(rank, self.memory);
+            show_match(&mut self.answer, element, &query, centre);
+            if self.spend(1, member(element).len()) {
+                return Err(PAUSED);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the members between two scores that are in the area to the matches, of which the best stay.
+    fn search_cell(
+        &mut self,
+        (from, to): (f64, f64),
+        (query, area, centre): (&Query<'_>, Area, Point),
+    ) -> Outcome {
+        let most = self.context.answer_bytes_max * 4 / MATCH_BYTES;
+        let wanted = query.count.unwrap_or(usize::MAX);
+        let enough = if query.takes_any { wanted.min(most + 1) } else { most + 1 };
+        if self.progress.matches.len() >= enough {
+            return Ok(());
+        }
+        let rank =
+            |score| Bound::Score(score, false).rank(&self.collection.elements, self.memory).0;
+        self.for_range(rank(from)..rank(to), false, |rank, element, _, progress| {
+            let matches = &mut progress.matches;
+            if let Some(distance) = area.distance(centre, Point::of_score(score(element))) {
+                let order = match query.ascends {
+                    Some(true) => distance.to_bits(),
+                    Some(false) => !distance.to_bits(),
+                    None => matches.len() as u64,
+                };
+                matches.insert((order, rank));
+                if matches.len() > wanted {
+                    matches.pop_last();
+                }
+            }
+            matches.len() < enough
+        })?;
+        if self.progress.matches.len() > most { Err(LONG_ANSWER) } else { Ok(()) }
+    }
+}
+
+fn show_match(answer: &mut DataWriter<'_>, element: &[u8], query: &Query<'_>, centre: Point) {
+    let point = Point::of_score(score(element));
+    let distance = || centre.distance(point) / query.unit;
+    let details = query.details() + usize::from(query.is_scored);
+    if details > 0 {
+        answer.list(1 + details);
+    }
+    answer.bytes(member(element));
+    if query.is_scored {
+        answer.double(&written(if query.scores_distance { distance() } else { score(element) }));
+    }
+    if query.with_distance {
+        show_distance(answer, distance());
+    }
+    if query.with_hash {
+        answer.integer(score(element) as i64);
+    }
+    if query.with_point {
+        show_point(answer, point);
+    }
+}
+
+fn show_distance(answer: &mut DataWriter<'_>, distance: f64) {
+    answer.bytes(format!("{distance:.4}").as_bytes());
+}
+
+fn show_point(answer: &mut DataWriter<'_>, point: Point) {
+    answer.list(2);
+    for degrees in [point.longitude, point.latitude] {
+        answer.double(format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.'));
+    }
+}

@@ -1,0 +1,348 @@
+//! HyperLogLog: about how many different elements there were, in a string of at most 12 KiB.
+//!
+//! The string has the format that Redis documents, and elements are hashed as there, so that a value can move between
+//! the two by GET and SET:
+//!
+//! ```text
+//! "HYLL" | 0 dense, 1 sparse | 3 zeros | last count, little-endian; its top bit: outdated | 16,384 registers
+//! dense    six bits for each, from the lowest bit on
+//! sparse   00xxxxxx: x + 1 zeros    01xxxxxx xxxxxxxx: x + 1 zeros    1vvvvvxx: x + 1 times v + 1
+//! ```
+//!
+//! Refused: storing the count when it is asked for, which would make PFCOUNT a write to be logged and replicated.
+
+use std::borrow::Cow;
+
+use super::strings::kept;
+use super::{CallContext, Change, Item, Outcome, Refusal, TOO_LONG};
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+use ringlane_types::request::Value;
+
+const INDEX_BITS: u32 = 14;
+const REGISTERS: usize = 1 << INDEX_BITS;
+/// The highest value that a hash gives a register.
+const RANK_MAX: usize = 64 - INDEX_BITS as usize + 1;
+const HEADER_BYTES: usize = 16;
+const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+/// Longest sparse value: Redis' default.
+const SPARSE_BYTES_MAX: usize = 3000;
+const SPARSE_RANK_MAX: u8 = 32;
+/// In the last byte of the header.
+const OUTDATED: u8 = 0x80;
+
+const NOT_ONE: Refusal = "WRONGTYPE Key is not a valid HyperLogLog string value.";
+const CORRUPT: Refusal = "INVALIDOBJ Corrupted HLL object detected";
+
+/// The number of a register, and its value.
+type Register = (usize, u8);
+
+/// The union of some HyperLogLogs.
+#[derive(Clone, Debug)]
+pub struct HyperLogLog(Vec<u8>);
+
+impl Default for HyperLogLog {
+    fn default() -> Self {
+        Self(vec![0; REGISTERS])
+    }
+}
+
+impl HyperLogLog {
+    /// Adds what the string `value` has counted.
+    ///
+    /// # Errors
+    /// The error for the client, if that is no HyperLogLog.
+    pub fn merge(&mut self, value: &[u8]) -> Result<(), &'static str> {
+        visit(value, |(index, rank)| self.0[index] = self.0[index].max(rank))
+    }
+
+    /// About how many different elements it has seen.
+    pub fn count(&self) -> i64 {
+        let mut histogram = [0; 64];
+        self.0.iter().for_each(|rank| histogram[*rank as usize] += 1);
+        estimate(histogram)
+    }
+
+    /// The string that keeps it.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let set: Vec<_> = self.0.iter().copied().enumerate().filter(|it| it.1 > 0).collect();
+        let mut value = Vec::new();
+        write(&set, &mut value);
+        value
+    }
+}
+
+/// `ELEMENT...`: PFADD.
+pub(super) fn add(
+    elements: Arguments<'_>,
+    item: Option<&Item<'_>>,
+    context: &CallContext,
+    new: &mut Vec<u8>,
+    answer: &mut DataWriter<'_>,
+) -> Outcome {
+    let value = item.map(whole).transpose()?;
+    let mut set = Vec::new();
+    match &value {
+        Some(value) if is_dense(value)? => return Ok(add_to_dense(elements, value, new, answer)),
+        Some(value) => visit(value, |register| set.push(register))?,
+        None => {}
+    }
+    let (known, mut has_changed) = (set.len(), item.is_none());
+    for (index, rank) in elements.map(register_of) {
+        match set[..known].binary_search_by_key(&index, |register| register.0) {
+            Ok(at) if set[at].1 >= rank => continue,
+            Ok(at) => set[at].1 = rank,
+            Err(_) => set.push((index, rank)),
+        }
+        has_changed = true;
+    }
+    answer.integer(has_changed.into());
+    if !has_changed {
+        return Ok(Change::Nothing);
+    }
+    set.sort_by_key(|&(index, rank)| (index, !rank));
+    set.dedup_by_key(|register| register.0);
+    write(&set, new);
+    if new.len() > context.value_bytes_max { Err(TOO_LONG) } else { Ok(kept(item, context)) }
+}
+
+/// Overwrites no more than what lies between the first and the last byte that change.
+fn add_to_dense(
+    elements: Arguments<'_>,
+    value: &[u8],
+    new: &mut Vec<u8>,
+    answer: &mut DataWriter<'_>,
+) -> Change {
+    let raising = elements.map(register_of).filter(|&(index, rank)| rank > dense(value, index));
+    let (mut from, mut to) = (usize::MAX, 0);
+    for (index, rank) in raising {
+        if new.is_empty() {
+            new.extend_from_slice(value);
+        }
+        raise_dense(new, (index, rank));
+        let at = HEADER_BYTES + index * 6 / 8;
+        (from, to) = (from.min(at), to.max(at + 2));
+    }
+    answer.integer((to > 0).into());
+    if to == 0 {
+        return Change::Nothing;
+    }
+    if new[HEADER_BYTES - 1] & OUTDATED == 0 {
+        new[HEADER_BYTES - 1] |= OUTDATED;
+        from = HEADER_BYTES - 1;
+    }
+    new.truncate(to);
+    new.drain(..from);
+    Change::Overwrite { at: from }
+}
+
+/// PFCOUNT of one key.
+pub(super) fn count(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
+    let mut histogram = [0; 64];
+    if let Some(item) = item {
+        visit(&whole(item)?, |(_, rank)| histogram[rank as usize] += 1)?;
+    }
+    histogram[0] = REGISTERS as u32 - histogram.iter().sum::<u32>();
+    answer.integer(estimate(histogram));
+    Ok(Change::Nothing)
+}
+
+fn whole<'s>(item: &Item<'s>) -> Result<Cow<'s, [u8]>, Refusal> {
+    match item.value {
+        Value::Whole(bytes) => Ok(Cow::Borrowed(bytes)),
+        // No sparse one has more than two bytes for a register.
+        value if value.len() > HEADER_BYTES + 2 * REGISTERS => Err(NOT_ONE),
+        value => Ok(Cow::Owned(value.to_vec())),
+    }
+}
+
+fn is_dense(value: &[u8]) -> Result<bool, Refusal> {
+    match value {
+        [b'H', b'Y', b'L', b'L', 0, ..] if value.len() == DENSE_BYTES => Ok(true),
+        [b'H', b'Y', b'L', b'L', 1, ..] if value.len() >= HEADER_BYTES => Ok(false),
+        _ => Err(NOT_ONE),
+    }
+}
+
+/// Shows the registers that are not zero, in order.
+fn visit(value: &[u8], mut show: impl FnMut(Register)) -> Result<(), Refusal> {
+    if is_dense(value)? {
+        let all = (0..REGISTERS).map(|index| (index, dense(value, index)));
+        all.filter(|register| register.1 > 0).for_each(show);
+        return Ok(());
+    }
+    let (mut codes, mut index) = (value[HEADER_BYTES..].iter().copied(), 0);
+    while let Some(code) = codes.next() {
+        let (rank, last) = match code >> 6 {
+            0 => (0, usize::from(code)),
+            1 => (0, usize::from(code & 63) << 8 | usize::from(codes.next().ok_or(CORRUPT)?)),
+            _ => ((code >> 2 & 31) + 1, usize::from(code & 3)),
+        };
+        if index + last >= REGISTERS {
+            return Err(CORRUPT);
+        }
+        if rank > 0 {
+            (index..=index + last).for_each(|index| show((index, rank)));
+        }
+        index += last + 1;
+    }
+    if index == REGISTERS { Ok(()) } else { Err(CORRUPT) }
+}
+
+/// Writes a value with these registers, which ascend: a sparse one if that is possible and short.
+fn write(set: &[Register], value: &mut Vec<u8>) {
+    value.extend_from_slice(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0");
+    value.push(OUTDATED);
+    let mut next = 0;
+    for &(index, rank) in set {
+        if rank > SPARSE_RANK_MAX || value.len() > SPARSE_BYTES_MAX {
+            return make_dense(set, value);
+        }
+        write_zeros(index - next, value);
+        let code = 0x80 | (rank - 1) << 2;
+        match value[HEADER_BYTES..].last_mut() {
+            Some(last) if index == next && (code..code + 3).contains(last) => *last += 1,
+            _ => value.push(code),
+        }
+        next = index + 1;
+    }
+    write_zeros(REGISTERS - next, value);
+    if value.len() > SPARSE_BYTES_MAX {
+        make_dense(set, value);
+    }
+}
+
+fn write_zeros(count: usize, value: &mut Vec<u8>) {
+    match count {
+        0 => {}
+        1..=64 => value.push(count as u8 - 1),
+        _ => value.extend_from_slice(&(0x4000 | (count as u16 - 1)).to_be_bytes()),
+    }
+}
+
+fn make_dense(set: &[Register], value: &mut Vec<u8>) {
+    value.truncate(HEADER_BYTES);
+    value.resize(DENSE_BYTES, 0);
+    value[4] = 0;
+    set.iter().for_each(|register| raise_dense(value, *register));
+}
+
+/// Where the three bytes begin that hold a register with three others, and their bits.
+fn dense_group(value: &[u8], index: usize) -> (usize, u32) {
+    let at = HEADER_BYTES + index / 4 * 3;
+    (at, u32::from_le_bytes([value[at], value[at + 1], value[at + 2], 0]))
+}
+
+fn dense(value: &[u8], index: usize) -> u8 {
+    (dense_group(value, index).1 >> (index % 4 * 6)) as u8 & 63
+}
+
+fn raise_dense(value: &mut [u8], (index, rank): Register) {
+    let ((at, bits), shift) = (dense_group(value, index), index % 4 * 6);
+    let bits = bits & !(63 << shift) | u32::from(rank.max(dense(value, index))) << shift;
+    value[at..at + 3].copy_from_slice(&bits.to_le_bytes()[..3]);
+}
+
+/// The register that counts an element, and the least value that it has then.
+fn register_of(element: &[u8]) -> Register {
+    let hash = murmur64a(element);
+    let rest = hash >> INDEX_BITS | 1 << (RANK_MAX - 1);
+    (hash as usize % REGISTERS, rest.trailing_zeros() as u8 + 1)
+}
+
+/// Austin Appleby's MurmurHash64A, with the seed that the format implies.
+fn murmur64a(bytes: &[u8]) -> u64 {
+    const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
+    let fold = |bits: u64| bits ^ bits >> 47;
+    let (words, tail) = bytes.as_chunks();
+    let mut hash = 0xadc8_3b19 ^ (bytes.len() as u64).wrapping_mul(FACTOR);
+    for word in words {
+        let mixed = fold(u64::from_le_bytes(*word).wrapping_mul(FACTOR)).wrapping_mul(FACTOR);
+        hash = (hash ^ mixed).wrapping_mul(FACTOR);
+    }
+    if !tail.is_empty() {
+        let word = tail.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte));
+        hash = (hash ^ word).wrapping_mul(FACTOR);
+    }
+    fold(fold(hash).wrapping_mul(FACTOR))
+}
+
+/// Otmar Ertl's improved estimator (arXiv:1702.01284), from how many registers have each value.
+fn estimate(histogram: [u32; 64]) -> i64 {
+    let all = REGISTERS as f64;
+    let saturated = all * tau(1.0 - f64::from(histogram[RANK_MAX]) / all);
+    let sum = histogram[1..RANK_MAX].iter().rfold(saturated, |sum, n| (sum + f64::from(*n)) / 2.0);
+    let sum = sum + all * sigma(f64::from(histogram[0]) / all);
+    (0.5 / std::f64::consts::LN_2 * all * all / sum).round() as i64
+}
+
+/// The paper's correction for registers that are zero, which are this share of all.
+fn sigma(share: f64) -> f64 {
+    if share == 1.0 {
+        return f64::INFINITY;
+    }
+    let (mut power, mut weight, mut sum, mut before) = (share, 1.0, share, f64::NAN);
+    while sum != before {
+        power *= power;
+        (before, sum, weight) = (sum, sum + power * weight, 2.0 * weight);
+    }
+    sum
+}
+
+/// The same for those that can rise no further, if this share can.
+fn tau(share: f64) -> f64 {
+    if share == 0.0 || share == 1.0 {
+        return 0.0;
+    }
+    let (mut root, mut weight, mut sum, mut before) = (share, 1.0, 1.0 - share, f64::NAN);
+    while sum != before {
+        (root, weight) = (root.sqrt(), weight / 2.0);
+        (before, sum) = (sum, sum - (1.0 - root).powi(2) * weight);
+    }
+    sum / 3.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn counts_are_near_the_truth() {
+        let mut log = HyperLogLog::default();
+        for number in 1..=200_000_u32 {
+            let (index, rank) = register_of(&number.to_le_bytes());
+            log.0[index] = log.0[index].max(rank);
+            if number.is_power_of_two() {
+                let error = log.count() as f64 / f64::from(number) - 1.0;
+                assert!(error.abs() < 0.03, "{error} at {number}");
+                assert_eq!(is_dense(&log.to_bytes()), Ok(number > 1024), "{number}");
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(40))]
+
+        #[test]
+        fn registers_read_back(
+            set in prop::collection::vec((0..REGISTERS, 1..3u8), 0..3000),
+            span in prop::sample::select(&[300, REGISTERS][..]),
+            highest in 0..52u8,
+        ) {
+            let (mut log, mut read) = (HyperLogLog::default(), HyperLogLog::default());
+            set.iter().for_each(|(index, rank)| log.0[index % span] = *rank);
+            log.0[REGISTERS - 1] = highest;
+            read.merge(&log.to_bytes()).unwrap();
+            prop_assert!(read.0 == log.0);
+        }
+
+        #[test]
+        fn no_string_upsets_the_reader(codes in prop::collection::vec(any::<u8>(), 0..40), fill in any::<u8>()) {
+            let mut log = HyperLogLog::default();
+            let _ = log.merge(&[&log.to_bytes()[..HEADER_BYTES], &codes].concat());
+            log.merge(&[&b"HYLL\0"[..], &[fill; DENSE_BYTES - 5]].concat()).unwrap();
+            prop_assert!(log.count() >= 0);
+        }
+    }
+}
