@@ -249,3 +249,22 @@ fn who_asks_for_the_cluster_without_a_login_is_told_how_to_give_one() {
     let line = String::from_utf8(output.stderr).expect("UTF-8");
     assert!(!output.status.success() && line.contains("--login-file"), "{line}");
 }
+
+#[test]
+fn a_password_on_the_command_line_is_that_of_the_user_default() {
+    let Some(server) = start(&["--requirepass", "-a:b"]) else { return };
+    let mut stream = connect(&server);
+    let auth = |password: &str| format!("*2\r\n$4\r\nAUTH\r\n$4\r\n{password}\r\n");
+    let (get, quit) = ("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", "*1\r\n$4\r\nQUIT\r\n");
+    let said = [get, &auth("-a:c"), &auth("-a:b"), get, quit].concat();
+    stream.write_all(said.as_bytes()).expect("it reads");
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers).expect("it answers");
+    let codes: Vec<_> = answers.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(codes, ["-NOAUTH", "-WRONGPASS", "+OK", "$-1", "+OK"]);
+    for flags in [&["--requirepass", ""][..], &["--requirepass", "x", "--auth-file", USERS]] {
+        let server = Command::new(env!("CARGO_BIN_EXE_ringlane")).arg("check").args(flags).output();
+        let said = String::from_utf8(server.expect("it starts").stderr).expect("it is text");
+        assert!(said.contains("--requirepass") && said.lines().count() == 1, "{said}");
+    }
+}

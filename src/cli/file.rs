@@ -74,6 +74,7 @@ mod tests {
             tracking-memory = "1MiB"
             idle-timeout = 60
             auth-file = "KEY"
+            requirepass = "secret"
             allow-anonymous = true
             admin = "127.0.0.1:9000"
             tls = true

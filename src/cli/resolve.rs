@@ -68,7 +68,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
             .tracking_memory
             .map_or(TRACKING_MEMORY_BYTES, |size| size.0),
         idle_timeout: settings.idle_timeout.map(|timeout| timeout.0),
-        auth_file: settings.auth_file.as_ref().map(|file| file.0.clone()),
+        auth_file: super::users_file::resolve(&settings)?,
         tls: tls::resolve(&settings)?,
         admin: settings.admin.map(|address| address.0),
         log: settings.log.map_or(log_level(settings.verbose), |name| name.0),

@@ -7,7 +7,7 @@ use ringlane::config::node_address::NodeAddress;
 use serde::Deserialize;
 
 use super::key_file::KeyFile;
-use super::users_file::UsersFile;
+use super::users_file::{OnlyPassword, UsersFile};
 use super::values::{
     ClientAuthMode, CompressionName, CpuList, DatabaseList, Delimiter, EventLetters, EvictionName,
     ItemSize, ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros, NodeId, Port,
@@ -129,6 +129,10 @@ pub struct Settings {
     #[arg(short = 'Y', long, value_name = "FILE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub auth_file: Option<UsersFile>,
+    /// Require this password, as the user default; other users of the host can see flags [default: none]
+    #[arg(long, value_name = "PASSWORD", allow_hyphen_values = true, help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub requirepass: Option<OnlyPassword>,
     /// Allow unauthenticated clients on non-loopback addresses
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = NETWORK)]
     pub allow_anonymous: Option<bool>,

@@ -1,4 +1,4 @@
-//! The file with users and their passwords (`--auth-file`).
+//! The file with users and their passwords (`--auth-file`), or a single password in its place (`--requirepass`).
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -6,9 +6,10 @@ use std::str::FromStr;
 
 use ringlane::config::AuthFile;
 use ringlane::server::users_file::{hash_password, read_users};
-use ringlane_types::users::PASSWORD_BYTES_MAX;
+use ringlane_types::users::{PASSWORD_BYTES_MAX, Users};
 
 use super::CliError;
+use super::settings::Settings;
 
 /// The users in a file, read during parsing so that an error names the setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +20,36 @@ impl FromStr for UsersFile {
     fn from_str(text: &str) -> Result<Self, String> {
         let path = Path::new(text).to_owned();
         let users = read_users(&path)?;
-        Ok(Self(AuthFile { path, users }))
+        Ok(Self(AuthFile { path: Some(path), users }))
+    }
+}
+
+/// The user `default`, who may do everything, with the hash of its password. Anything is read as one, since a refusal
+/// would repeat it: it is `None` if it cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OnlyPassword(Option<Users>);
+
+impl FromStr for OnlyPassword {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let users = Users::parse(format!("default:{text}").as_bytes());
+        Ok(Self(users.ok().filter(|_| !text.contains(['\r', '\n']))))
+    }
+}
+
+/// Who may log in; `None` if nobody has to.
+pub(super) fn resolve(settings: &Settings) -> Result<Option<AuthFile>, CliError> {
+    match (&settings.auth_file, &settings.requirepass) {
+        (file, None) => Ok(file.as_ref().map(|file| file.0.clone())),
+        (None, Some(OnlyPassword(Some(users)))) => {
+            Ok(Some(AuthFile { path: None, users: users.clone() }))
+        }
+        (None, Some(OnlyPassword(None))) => Err(CliError(format!(
+            "give --requirepass one line of 1 to {PASSWORD_BYTES_MAX} bytes, or leave it out"
+        ))),
+        (Some(_), Some(_)) => Err(CliError(
+            "leave out --requirepass, and give the user default its password in --auth-file".into(),
+        )),
     }
 }
 

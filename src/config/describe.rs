@@ -70,7 +70,10 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     line("subscriber queue", Size(config.queues.subscriber_bytes_max).to_string());
     line("tracking memory", Size(config.tracking_memory_bytes).to_string());
     line("idle timeout", span(config.idle_timeout, "none"));
-    let users = config.auth_file.as_ref().map(|file| format!("those of {}", file.path.display()));
+    let users = config.auth_file.as_ref().map(|file| match &file.path {
+        Some(path) => format!("those of {}", path.display()),
+        None => "default, with the password of --requirepass".into(),
+    });
     line("users", users.unwrap_or_else(|| "everybody, without a password".into()));
     config.tls.iter().for_each(|tls| describe_tls(tls, &mut line));
     line("busy poll", format!("at most {} µs", config.busy_poll.as_micros()));

@@ -187,8 +187,8 @@ pub struct Config {
 /// The file with the users of a node, and what it held at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthFile {
-    /// Where it is read again.
-    pub path: PathBuf,
+    /// Where it is read again. `None` for the one user of `--requirepass`.
+    pub path: Option<PathBuf>,
     /// Its users.
     pub users: Users,
 }

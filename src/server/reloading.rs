@@ -1,6 +1,7 @@
 //! Work that takes too long for a core: reading settings, users and certificates again, verifying passwords.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 
@@ -79,7 +80,7 @@ impl Reloading {
         }
         if let Some(tls) = &node.tls {
             tls.request_reload();
-        } else if node.config.auth_file.is_none() && self.settings.is_none() {
+        } else if node.users_file().is_none() && self.settings.is_none() {
             log::warn!(kind = "reload"; "nothing to reload: there is no --config, no --auth-file and no --tls-cert");
         }
     }
@@ -131,17 +132,23 @@ impl Node {
         }
     }
 
+    /// The file of users, and those that it had at the start.
+    fn users_file(&self) -> Option<(&Path, &Users)> {
+        let file = self.config.auth_file.as_ref()?;
+        Some((file.path.as_deref()?, &file.users))
+    }
+
     /// Reads the file of users when somebody asks for it, or when it has changed and then stayed as it is for a
     /// while: half a file would close the connections of the other half.
     fn follow_users(&self, requests: &Receiver<()>) {
-        let Some(file) = &self.config.auth_file else { return };
-        let (mut read, mut seen, mut listed) = (None, stamp(&file.path), file.users.clone());
+        let Some((path, users)) = self.users_file() else { return };
+        let (mut read, mut seen, mut listed) = (None, stamp(path), users.clone());
         loop {
             let is_requested = match requests.recv_timeout(WATCH_PERIOD) {
                 Err(RecvTimeoutError::Disconnected) => return,
                 request => request.is_ok(),
             };
-            let before = std::mem::replace(&mut seen, stamp(&file.path));
+            let before = std::mem::replace(&mut seen, stamp(path));
             if is_requested || (seen == before && seen != read) {
                 read = seen;
                 self.reload_users(&mut listed, is_requested);
@@ -152,9 +159,9 @@ impl Node {
     /// Reads the file of users again. What cannot be used changes nothing. Nor does a file that has the users it
     /// `listed` before, unless that `is_requested`: a `touch` must not undo `ACL DELUSER`.
     fn reload_users(&self, listed: &mut Users, is_requested: bool) {
-        let Some(file) = &self.config.auth_file else { return };
-        let path = file.path.display();
-        match read_users(&file.path) {
+        let Some((file, _)) = self.users_file() else { return };
+        let path = file.display();
+        match read_users(file) {
             Ok(users) if users == *listed && !is_requested => {}
             Ok(users) => {
                 listed.clone_from(&users);
