@@ -77,6 +77,12 @@ pub(super) enum SnapshotCommand {
         #[command(flatten)]
         source: Box<SourceArguments>,
     },
+    /// Decode an RDB file, on behalf of an import.
+    #[command(hide = true)]
+    TryRdb {
+        /// The file.
+        file: PathBuf,
+    },
     /// List snapshots by their manifests, the newest last.
     Ls {
         /// What was given as --snapshot-dir, or one snapshot in it.
@@ -107,6 +113,10 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
             newest.collect::<Result<_, _>>().and_then(|sources| merging::merge(directory, sources))
         }
         SnapshotCommand::Import { directory, source } => importing::import(directory, source),
+        SnapshotCommand::TryRdb { file } => {
+            super::transfer::rdb::try_rdb(file);
+            Ok(String::new())
+        }
         SnapshotCommand::Ls { directory } => {
             find(directory).map(|all| all.iter().map(list).collect())
         }

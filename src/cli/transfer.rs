@@ -24,7 +24,7 @@ pub(super) mod importing;
 mod loader;
 mod memcached;
 mod peer;
-mod rdb;
+pub(super) mod rdb;
 pub(super) mod warming;
 
 /// Most keys that are asked for, or stored, in one round trip.

@@ -296,3 +296,21 @@ fn snapshots_are_taken_by_the_command_line_and_merged() {
         "--snapshot-dir",
     );
 }
+
+#[test]
+fn an_rdb_file_with_absurd_lengths_is_refused_in_a_sentence() {
+    let directory = scratch("forged-rdb");
+    let (file, snapshots) = (directory.join("dump.rdb"), directory.join("snapshots"));
+    // A key of each type, whose value claims to have 2^32 - 1 of whatever it has, or begins with nonsense.
+    for value in [&b"\x80\xff\xff\xff\xff"[..], b"\x0b\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xf5"]
+    {
+        for encoding in [1, 2, 4, 5, 10, 11, 14, 16, 18, 20] {
+            let end = b"\xff\0\0\0\0\0\0\0\0";
+            let bytes = [&b"REDIS0011"[..], &[encoding], b"\x01k", value, end].concat();
+            fs::write(&file, bytes).expect("it is ours");
+            let arguments = ["snapshot", "import", text(&snapshots), "--rdb", text(&file)];
+            assert_refused(&arguments, "cannot use");
+        }
+    }
+    assert!(!generation(&directory, 1).exists() && !snapshots.join("unfinished").exists());
+}

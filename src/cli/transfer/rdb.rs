@@ -1,12 +1,14 @@
 //! The items in an RDB file of Redis or Valkey. The crate `rdb` decodes it.
 //!
 //! That crate leaves the checksum to its caller, so the file is read twice: nothing of a damaged one is delivered.
+//! It believes any length, and ends the process if that is absurd, so another process goes through the file first.
 //! It does not know Valkey 9's header either, behind which is Redis' version 11 with one more type.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 use crc::{CRC_64_REDIS, Crc, Table};
 use rdb::constants::encoding_type::{HASH_LIST_PACK_EX, HASH_METADATA_PRE_GA, MODULE, MODULE_2};
@@ -34,6 +36,13 @@ struct Types {
     is_lost: Cell<bool>,
 }
 
+impl Types {
+    /// What the decoder is shown in the place of a file's header.
+    fn header<'h>(&self, header: &'h [u8; HEADER_BYTES]) -> &'h [u8] {
+        if self.is_valkey { REDIS_11 } else { header }
+    }
+}
+
 impl Filter for &Types {
     fn matches_type(&self, encoding: u8) -> bool {
         self.is_lost
@@ -51,12 +60,31 @@ impl Filter for &Types {
     }
 }
 
+/// Decodes a file up to its first fault, for nothing but to find out whether a process survives that.
+pub fn try_rdb(path: &Path) {
+    let Ok((header, file)) = open_checked(path) else { return };
+    let types = Types { is_valkey: header == *VALKEY_9, ..Types::default() };
+    if let Ok(decoder) = RdbDecoder::new(types.header(&header).chain(file), &types) {
+        decoder.take_while(|value| value.is_ok() && !types.is_lost.get()).for_each(drop);
+    }
+}
+
 pub(super) fn read(path: &Path, transfer: &mut Transfer<'_>) -> Result<(), String> {
     let faulty = |why: &dyn std::fmt::Display| format!("cannot use {}: {why}", path.display());
     let (header, file) = open_checked(path).map_err(|error| faulty(&error))?;
+    let trial = std::env::current_exe().and_then(|program| {
+        Command::new(program)
+            .args(["snapshot", "try-rdb", "--"])
+            .arg(path)
+            .stderr(Stdio::null())
+            .status()
+    });
+    if !trial.map_err(|error| faulty(&error))?.success() {
+        return Err(faulty(&"it is damaged, or has a value for which memory is too small"));
+    }
     let types = Types { is_valkey: header == *VALKEY_9, ..Types::default() };
-    let header = if types.is_valkey { *REDIS_11 } else { header };
-    let decoder = RdbDecoder::new(header.chain(file), &types).map_err(|error| faulty(&error))?;
+    let decoder = RdbDecoder::new(types.header(&header).chain(file), &types)
+        .map_err(|error| faulty(&error))?;
     let (mut number, mut batch, mut bytes) = (0, Vec::new(), 0);
     for value in decoder {
         if types.is_lost.get() {
