@@ -494,3 +494,17 @@ fn settings_of_the_log_that_make_no_sense_are_refused() {
         assert!(code == Some(1) && said.contains(words), "{said}");
     }
 }
+
+#[test]
+fn databases_beyond_a_lowered_limit_are_not_replayed() {
+    let scene = Scene::new("log-databases");
+    let server = scene.start("always", &[]);
+    let kept = [("SELECT 9", "+OK"), ("SET kept 1", "+OK"), ("SWAPDB 9 1", "+OK")];
+    converse(&server, &[&kept[..], &[("SET surplus 1", "+OK")]].concat());
+    scene.cut_power(server);
+    let server = scene.start("always", &["--databases", "2"]);
+    assert!(scene.said().contains("; 1 did not fit"), "{}", scene.said());
+    converse(&server, &[("SELECT 1", "+OK"), ("GET kept", "1")]);
+    scene.cut_power(server);
+    converse(&scene.start("always", &[]), &[("SELECT 9", "+OK"), ("EXISTS surplus", ":0")]);
+}

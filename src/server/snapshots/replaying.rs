@@ -18,7 +18,7 @@ use ringlane_journal::{
 };
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_types::hash::core_of;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Database, Databases};
 
 /// Bytes that are collected for a core, and how many such batches may wait there.
 const BATCH_BYTES: usize = 32 << 10;
@@ -57,13 +57,13 @@ impl Keeper {
         if node.is_stopping() {
             return Ok(());
         }
-        let (replay, tally) = replayed.map_err(|error| directory.refusal(&error))?;
+        let (replay, tally, surplus) = replayed.map_err(|error| directory.refusal(&error))?;
         check_pinned(node, &replay.layout)?;
         if self.config.is_strict && tally.left_out > 0 {
             let count = tally.left_out;
             return Err(format!(
-                "{count} changes in {path} exceed --memory or --max-item-size: raise that, or start \
-                 without --snapshot-strict"
+                "{count} changes in {path} exceed --memory, --max-item-size or --databases: raise that, \
+                 or start without --snapshot-strict"
             ));
         }
         let left_out = tally.left_out + tally.evicted;
@@ -83,7 +83,7 @@ impl Keeper {
         }
         let base_bytes = loaded.map_or(0, |manifest| manifest.total(|file| file.bytes));
         self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
-        self.begin_journals(node, Some(replay), has_left_out);
+        self.begin_journals(node, Some(replay), has_left_out, surplus);
         if recovery.fault.is_some() {
             shared(node).request();
         }
@@ -103,15 +103,23 @@ impl Keeper {
         let base_bytes = manifest.map_or(0, |manifest| manifest.total(|file| file.bytes));
         self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
         // An earlier process may have left some out.
-        self.begin_journals(node, None, true);
+        self.begin_journals(node, None, true, Databases::NONE);
         Ok(())
     }
 
-    /// Has all cores record their changes, before any of them serves.
-    fn begin_journals(&self, node: &Node, replay: Option<JournalReplay>, has_left_out: bool) {
+    /// Has all cores record their changes, before any of them serves. The first is a flush of the databases that are
+    /// `surplus`.
+    fn begin_journals(
+        &self,
+        node: &Node,
+        replay: Option<JournalReplay>,
+        has_left_out: bool,
+        surplus: Databases,
+    ) {
         let (_waiting, all_have_begun) = mpsc::channel();
         let are_due =
             replay.as_ref().map_or(Databases::NONE, |it| it.layout.due_flushes(node.clock.now()));
+        let are_due = surplus.iter().fold(are_due, Databases::with);
         let (journal, replay) =
             (node.journal.clone().expect("it was started"), replay.map(Arc::new));
         let start = JournalStart { journal, replay, has_left_out, are_due, _waiting };
@@ -120,14 +128,15 @@ impl Keeper {
         let _ = all_have_begun.recv();
     }
 
-    /// Sends each change to the core that has its key now.
+    /// Sends each change to the core that has its key now. Also returns the databases beyond `--databases` that have
+    /// got some: until the end of the log SWAPDB may bring them within it.
     fn feed_changes(
         &self,
         node: &Node,
         hash_seed: u64,
         (directory, recovery): (&JournalDirectory, &JournalRecovery),
         loaded: Option<&SnapshotManifest>,
-    ) -> io::Result<(JournalReplay, LoadTally)> {
+    ) -> io::Result<(JournalReplay, LoadTally, Databases)> {
         let summaries = loaded.iter().flat_map(|it| &it.files).map(|file| &file.summary);
         let first = summaries.clone().next();
         let layout = first.map(|it| JournalLayout { shown: it.shown, flush_due: it.flush_due });
@@ -148,9 +157,11 @@ impl Keeper {
                 (Some((read * 100 / all) as u8), (read, all));
             !node.is_stopping()
         };
+        let mut changes = [0; Database::COUNT_MAX];
         let replay = recovery.replay(directory, base, goes_on, |change| {
             let concerned = match change {
                 JournalRecord::Key(key, _) => {
+                    changes[key.database.index()] += 1;
                     let placed = key.placed_as(node.config.pinned_databases);
                     &mut cores[core_of(placed, hash_seed, count) as usize..][..1]
                 }
@@ -168,12 +179,18 @@ impl Keeper {
         });
         cores.into_iter().for_each(|(core, batch)| _ = core.send(batch));
         drop(report);
-        let tally = reports.iter().fold(LoadTally::default(), |all, core| LoadTally {
+        let mut tally = reports.iter().fold(LoadTally::default(), |all, core| LoadTally {
             left_out: all.left_out + core.left_out,
             evicted: all.evicted + core.evicted,
             ..all
         });
-        Ok((replay?, tally))
+        let (replay, mut surplus) = (replay?, Databases::NONE);
+        for (shown, count) in replay.layout.shown.into_iter().zip(changes) {
+            if count > 0 && shown.number() >= node.config.databases {
+                (tally.left_out, surplus) = (tally.left_out + count, surplus.with(shown));
+            }
+        }
+        Ok((replay, tally, surplus))
     }
 
     /// Has the log go on in a segment that belongs to the snapshot `id`, which is about to be taken.
