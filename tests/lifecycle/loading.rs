@@ -104,6 +104,21 @@ fn a_node_that_serves_while_it_loads_misses_and_lets_clients_win() {
 }
 
 #[test]
+fn a_delayed_flush_that_falls_due_while_it_loads_takes_the_snapshot_with_it() {
+    for (delay, items) in [(1, ":0"), (1000, ":2001")] {
+        let directory = scratch(&format!("serving-flush-{delay}"));
+        let (server, pipe, rest) = start_loading(&directory, &["--serve-while-loading"]);
+        let mut client = server.connect();
+        client.store("new", b"1");
+        assert_eq!(client.ask(&format!("flush_all {delay}")), "OK");
+        server.wait_for("the flush", |_| delay > 1 || server.connect().fetch("new").is_none());
+        finish(&server, pipe, &rest);
+        assert_eq!(client.fetch("key1").is_some(), delay > 1);
+        converse(&server, &[("DBSIZE", items)]);
+    }
+}
+
+#[test]
 fn a_node_that_is_stopped_while_it_loads_saves_nothing() {
     let directory = scratch("unloaded");
     let (server, pipe, _) = start_loading(&directory, &["--serve-while-loading"]);
