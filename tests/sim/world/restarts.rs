@@ -122,8 +122,8 @@ impl World {
         let mut world = Self::with_copies(seed, keeping(seed, quorums, sabotage))?;
         world.stop(0, false)?;
         world.pass(Duration::from_secs(8))?;
-        // Ranges move; but not while it stays on the roster for longer than tombstones live, as it must not.
-        if seed.is_multiple_of(3) && seed % 4 != 1 {
+        // Ranges move.
+        if seed.is_multiple_of(3) {
             world.start_node(world.nodes.len());
             world.pass(Duration::from_secs(8))?;
         }

@@ -27,9 +27,11 @@ impl Coordinator {
             GovernorNotice::Liveness { node, boot, alive } => {
                 self.liveness(node, boot, alive, turn)
             }
-            GovernorNotice::Rebalanced(epoch) => {
+            GovernorNotice::Rebalanced(epoch) | GovernorNotice::AllSettled(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
-                    turn.store.hold_tombstones(None);
+                    if matches!(notice, GovernorNotice::AllSettled(_)) {
+                        turn.store.hold_tombstones(None);
+                    }
                     let Duties { transfers, mut shared, .. } = self.duties();
                     transfers.begin_sweep(&mut shared);
                 }
@@ -54,6 +56,9 @@ impl Coordinator {
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
         self.lose_track(None, turn.effects);
+        // Former holders of a range hear of no more deletions, and are copied from for as long as it takes. So is
+        // the data that a member has brought.
+        turn.store.hold_tombstones(Some(turn.now));
         self.expect_old_data(&view, turn);
         let Self { topology, .. } = self;
         let member = view.roster().member(topology.me);

@@ -52,9 +52,6 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let roster = view.roster();
-        if roster.restored_after(self.view().map(|before| &**before.roster())).next().is_some() {
-            turn.store.hold_tombstones(Some(turn.now));
-        }
         // Without quorums, a key that is not found may be with a node that is away.
         let may_return = roster.members().iter().any(|member| member.data != MemberData::Volatile);
         if may_return && !self.settings.replication.is_strict() {

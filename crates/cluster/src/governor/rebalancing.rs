@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::{Governor, GovernorEffect};
+use crate::governor_notice::GovernorNotice;
 use crate::identity::NodeKey;
 use crate::roster::{Roster, RosterMember};
 use ringlane_types::time::Instant;
@@ -26,15 +28,36 @@ pub(super) struct Rebalancing {
     others: BTreeMap<NodeKey, Status>,
     /// The latest epoch announced to the cores as complete.
     announced: u64,
+    /// The latest one announced as complete with all members alive.
+    all_settled: u64,
     /// The first epoch in whose roster this node has seen itself.
     joined: Option<u64>,
+}
+
+impl Governor {
+    /// Tells the cores, once for each roster, when nobody is waited for any more. Called every round.
+    pub(super) fn announce_all_settled(&mut self, effects: &mut Vec<GovernorEffect>) {
+        let Some(roster) = self.roster() else { return };
+        let epoch = roster.epoch;
+        if self.rebalancing.all_settled >= epoch || !self.rebalancing.has_announced(epoch) {
+            return;
+        }
+        let is_present = |member: &RosterMember| {
+            member.key == self.identity().key || member.is_replaced() || self.is_boot_alive(member)
+        };
+        if roster.members().iter().all(is_present) && self.is_rebalanced() {
+            self.rebalancing.all_settled = epoch;
+            effects.push(GovernorEffect::Notice(GovernorNotice::AllSettled(epoch)));
+        }
+    }
 }
 
 impl Rebalancing {
     /// The progress of a node that has just started with this many cores.
     pub(super) fn new(core_count: usize) -> Self {
         assert!(core_count > 0, "a node has a core");
-        Self { cores: vec![0; core_count], others: BTreeMap::new(), announced: 0, joined: None }
+        let (cores, others) = (vec![0; core_count], BTreeMap::new());
+        Self { cores, others, announced: 0, all_settled: 0, joined: None }
     }
 
     /// This node is in the roster of `epoch`.
