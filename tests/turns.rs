@@ -9,6 +9,8 @@ mod collections;
 mod live;
 #[path = "turns/memcached.rs"]
 mod memcached;
+#[path = "turns/programs.rs"]
+mod programs;
 #[path = "turns/redis.rs"]
 mod redis;
 

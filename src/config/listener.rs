@@ -43,7 +43,7 @@ pub enum TransportKind {
 
 /// Which core serves the connections of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum ListenerReach {
     /// The least loaded core of the node.
     Node,
     /// The core that listens.
@@ -56,7 +56,7 @@ pub struct ListenAddress {
     /// The address.
     pub address: SocketAddr,
     /// Which core serves those who connect to it.
-    pub reach: Reach,
+    pub reach: ListenerReach,
     /// What it offers them.
     pub kind: ListenerKind,
 }
@@ -94,18 +94,18 @@ impl Config {
     /// The TCP addresses at which core `core` listens: every port at each address, and the further addresses.
     pub fn listen_addresses(&self, core: usize) -> impl Iterator<Item = ListenAddress> {
         let ports = [
-            Some((self.port, Reach::Node, ListenerKind::PLAIN)),
-            self.redis_port.map(|port| (port, Reach::Node, ListenerKind::REDIS)),
-            self.http_port.map(|port| (port, Reach::Node, ListenerKind::HTTP)),
-            self.tls_port().map(|port| (port, Reach::Node, ListenerKind::TLS)),
-            self.shard_port(core).map(|port| (port, Reach::Core, ListenerKind::PLAIN)),
+            Some((self.port, ListenerReach::Node, ListenerKind::PLAIN)),
+            self.redis_port.map(|port| (port, ListenerReach::Node, ListenerKind::REDIS)),
+            self.http_port.map(|port| (port, ListenerReach::Node, ListenerKind::HTTP)),
+            self.tls_port().map(|port| (port, ListenerReach::Node, ListenerKind::TLS)),
+            self.shard_port(core).map(|port| (port, ListenerReach::Core, ListenerKind::PLAIN)),
         ];
         let usual = self.listen.iter().flat_map(move |&ip| {
             let ports = ports.into_iter().flatten();
             ports.map(move |(port, reach, kind)| (SocketAddr::new(ip, port), reach, kind))
         });
         let further = self.further_addresses.iter();
-        let further = further.map(|&address| (address, Reach::Node, ListenerKind::PLAIN));
+        let further = further.map(|&address| (address, ListenerReach::Node, ListenerKind::PLAIN));
         usual.chain(further).map(|(address, reach, kind)| ListenAddress {
             address,
             reach,
@@ -253,7 +253,7 @@ mod tests {
         };
         let redis = |listen: &ListenAddress| listen.kind == ListenerKind::REDIS;
         assert_eq!(ports(1, redis), ["127.0.0.1:6379", "[::1]:6379"]);
-        let core = |listen: &ListenAddress| listen.reach == Reach::Core;
+        let core = |listen: &ListenAddress| listen.reach == ListenerReach::Core;
         assert_eq!(ports(1, core), ["127.0.0.1:12001", "[::1]:12001"]);
         assert_eq!(ports(0, |_| true).len(), 6);
         assert_eq!(config.client_addresses().len(), 8);

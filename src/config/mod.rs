@@ -30,7 +30,7 @@ mod warm;
 pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
 pub use journal::{Fsync, JournalConfig};
-pub use listener::{ListenerKind, Reach, TransportKind};
+pub use listener::{ListenerKind, ListenerReach, TransportKind};
 use notifications::Notifications;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig};

@@ -8,7 +8,7 @@ use log::Level;
 use super::core_state::CoreState;
 use super::listener::Listener;
 use super::net_ring::NetRing;
-use crate::config::{ListenerKind, Reach};
+use crate::config::{ListenerKind, ListenerReach};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
@@ -37,7 +37,7 @@ impl Acceptors {
     }
 
     /// Who serves the connections of the listener with this number, and what it offers them.
-    pub(super) fn offer(&self, number: u32) -> (Reach, ListenerKind) {
+    pub(super) fn offer(&self, number: u32) -> (ListenerReach, ListenerKind) {
         let Listener { reach, kind, .. } = self.listeners[number as usize];
         (reach, kind)
     }

@@ -14,7 +14,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use super::owned_path::OwnedPath;
 use super::unix_socket;
 use crate::config::listener::ListenAddress;
-use crate::config::{Config, ListenerKind, Reach, TransportKind};
+use crate::config::{Config, ListenerKind, ListenerReach, TransportKind};
 use ringlane_protocol::Protocols;
 
 /// Bytes that the kernel may hold for a client beyond those that are on their way. Without a limit it
@@ -38,7 +38,7 @@ pub(super) struct Listener {
     /// Its number on its core.
     pub number: u32,
     /// Which core serves its connections.
-    pub reach: Reach,
+    pub reach: ListenerReach,
     /// What it offers them.
     pub kind: ListenerKind,
 }
@@ -71,7 +71,7 @@ pub(super) fn open(config: &Config, core: usize) -> Result<Vec<Listener>, (Strin
         let name = unix_socket.path.display().to_string();
         let socket = unix_socket::listen(unix_socket, config.backlog);
         let socket = socket.map(|(socket, path)| (socket, Some(path)));
-        sockets.push((socket, name, Reach::Node, config.unix_kind()));
+        sockets.push((socket, name, ListenerReach::Node, config.unix_kind()));
     }
     sockets
         .into_iter()

@@ -30,7 +30,7 @@ use super::quota::QuotaShare;
 use super::sending::Sending;
 use super::shared_journal::Clearance;
 use super::snapshots::CoreSnapshots;
-use crate::config::{ListenerKind, Reach};
+use crate::config::{ListenerKind, ListenerReach};
 use crate::latency::StallCause;
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
@@ -493,8 +493,8 @@ impl Worker {
         self.core.counters.total_connections += 1;
         let here = self.doorbell;
         let core = match reach {
-            Reach::Core => here,
-            Reach::Node => node.least_loaded_core(here),
+            ListenerReach::Core => here,
+            ListenerReach::Node => node.least_loaded_core(here),
         };
         node.cores[core].connections.fetch_add(1, Ordering::Relaxed);
         if core == here {

@@ -23,6 +23,10 @@ const FEW: usize = 5;
 #[expect(clippy::too_many_lines, reason = "a table, in which the compiler misses whatever is new")]
 fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
     match command {
+        LMove | RPopLPush | SMove | LMPop | ZMPop | SInter | SUnion | SDiff | SInterCard
+        | SInterStore | SUnionStore | SDiffStore | ZInter | ZUnion | ZDiff | ZInterCard
+        | ZInterStore | ZUnionStore | ZDiffStore | ZRangeStore | Sort | SortRo | PfMerge
+        | GeoSearchStore => super::programs::largest(command),
         Get => &[(FLOOD, "GET a"), (LONG, "GET {key}"), (FEW, "GET long")],
         Set => &[
             (FLOOD, "SET a x PX 100000"),

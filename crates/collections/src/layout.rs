@@ -119,7 +119,7 @@ pub(crate) fn score(bytes: &[u8]) -> f64 {
 
 /// Numbers in the order of these scores. Both zeros are equal.
 #[inline]
-pub(crate) fn score_order(score: f64) -> u64 {
+pub fn score_order(score: f64) -> u64 {
     let bits = (score + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
 }

@@ -39,10 +39,13 @@ mod testing;
 mod tests;
 
 use layout::Layout;
+pub use layout::score_order;
 pub use memory::{BlockId, BlockLabel, Memory};
+pub use options::positions;
 use progress::PAUSED;
 pub use progress::{Pace, SliceProgress};
 use run::Run;
+pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
 
 /// A collection, on its own or with its blocks.

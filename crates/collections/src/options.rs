@@ -9,7 +9,7 @@ pub(crate) fn position(index: i64, count: usize) -> Option<usize> {
 }
 
 /// The positions from `first` to `last` among `count` elements; empty if there are none.
-pub(crate) fn positions(first: i64, last: i64, count: usize) -> Range<usize> {
+pub fn positions(first: i64, last: i64, count: usize) -> Range<usize> {
     let from_start =
         |index: i64| if index < 0 { index.saturating_add(count as i64) } else { index };
     let (first, last) = (from_start(first).max(0), from_start(last).min(count as i64 - 1));

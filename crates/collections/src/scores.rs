@@ -4,7 +4,7 @@
 const WHOLE_MAX: f64 = (1u64 << 52) as f64;
 
 /// A score as Redis writes it: the shortest text that is read as the same number.
-pub(crate) fn written(score: f64) -> String {
+pub fn written(score: f64) -> String {
     if score.is_infinite() {
         return if score > 0.0 { "inf" } else { "-inf" }.to_owned();
     }
@@ -38,7 +38,7 @@ pub(crate) fn written(score: f64) -> String {
 }
 
 /// A score from a client. `None` of what is no number.
-pub(crate) fn read(text: &[u8]) -> Option<f64> {
+pub fn read(text: &[u8]) -> Option<f64> {
     let is_number = text.first().is_some_and(|first| !first.is_ascii_whitespace());
     let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (is_number && !score.is_nan()).then_some(score)

@@ -22,7 +22,7 @@
 //!
 //! RENAME and its like depend on values: `transfer` tells how they travel. `flush` is about FLUSHALL and SWAPDB,
 //! `script` about any of these among other commands, `clustered` about clusters, `lone` about single commands that
-//! take long.
+//! take long, `program` about commands on several collections.
 //!
 //! Refused: always locking whole cores, which is simpler but lets two transactions never run side by side;
 //! collecting votes from all cores at once, which deadlocks or has to try again.
@@ -51,6 +51,7 @@ pub(crate) mod locks;
 mod lone;
 mod messages;
 mod performing;
+mod program;
 mod saving;
 mod script;
 mod transfer;
@@ -533,6 +534,11 @@ impl Engine {
         transaction.enter(Phase::Performing);
         Ok(transaction.parts[transaction.due].core)
     }
+}
+
+/// Where the part of `core` is.
+fn place_of(parts: &[Part], core: u32) -> usize {
+    parts.binary_search_by_key(&core, |part| part.core).expect("every leg has its part")
 }
 
 /// A request of a transaction. It has the database that the client knows: others can change places until the

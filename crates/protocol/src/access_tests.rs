@@ -29,6 +29,9 @@ const RESP_OPTIONS: &[&str] = &[
     "GETEX k EX 8",
     "GETEX k PERSIST",
     "EXPIRE k 8 NX",
+    "SORT k STORE l",
+    "GEORADIUS k 0 0 1 km STORE l",
+    "GEORADIUSBYMEMBER k m 1 km STORE l",
 ];
 
 /// Decodes the requests of one command and compares what they do with its row. The first is plain.
@@ -55,6 +58,9 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
             Step::Transaction { consumed, command, .. } => match command {
                 TransactionCommand::Execute => (consumed, Access::None),
                 TransactionCommand::Watch(_) => (consumed, Access::Read),
+                TransactionCommand::Program(call) => {
+                    (consumed, if call.writes() { Access::Write } else { Access::Read })
+                }
                 TransactionCommand::Transfer(Transfer { target: None, .. }) => {
                     (consumed, Access::Read)
                 }
@@ -137,6 +143,7 @@ fn plain(spec: &CommandSpec) -> String {
     let words = words.enumerate().map(|(position, word)| match word.trim_end_matches('.') {
         "KEY" => ["k", "l", "m"][position],
         "FLAG" => "",
+        "NUMKEYS" => "1",
         // What DUMP returns for 8.
         "PAYLOAD" => "8:rl1:00000000:d621ac107c8bdaea",
         "VALUE" | "FLAGS" | "EXPTIME" | "BYTES" | "TOKEN" | "DELTA" | "LEVEL" | "MEBIBYTES"

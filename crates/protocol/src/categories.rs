@@ -18,6 +18,11 @@ pub(crate) const ADMIN: Categories =
 pub(crate) const FLUSH: Categories =
     Categories::KEYSPACE.and(Categories::WRITE).and(Categories::SLOW).and(Categories::DANGEROUS);
 
+/// The same categories, of a command that may take long.
+pub(crate) const fn slow(categories: Categories) -> Categories {
+    categories.without(Categories::FAST).and(Categories::SLOW)
+}
+
 // Of Redis only.
 pub(crate) const READ_LIST: Categories =
     Categories::READ.and(Categories::LIST).and(Categories::FAST);
@@ -41,6 +46,12 @@ pub(crate) const READ_HLL: Categories =
     Categories::READ.and(Categories::HYPERLOGLOG).and(Categories::SLOW);
 pub(crate) const WRITE_HLL: Categories =
     Categories::WRITE.and(Categories::HYPERLOGLOG).and(Categories::FAST);
+/// Reads collections of any kind, and takes long.
+pub(crate) const SORT: Categories = Categories::LIST
+    .and(Categories::SET)
+    .and(Categories::SORTED_SET)
+    .and(Categories::SLOW)
+    .and(Categories::DANGEROUS);
 pub(crate) const WAIT_LIST: Categories = Categories::WRITE.and(Categories::LIST).and(WAIT);
 pub(crate) const WAIT_SORTED_SET: Categories =
     Categories::WRITE.and(Categories::SORTED_SET).and(WAIT);

@@ -18,6 +18,7 @@ use super::{Shard, StoredRecord};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::key_event::{KeyChange, KeyEvent};
+use ringlane_types::program::Told;
 use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -234,6 +235,21 @@ impl Shard {
     #[inline]
     pub fn is_followed(&self) -> bool {
         self.feed.is_some()
+    }
+
+    /// Has clients hear of what was noted behind the first `from` changes as a program wants.
+    pub fn tell_changes(&mut self, from: usize, told: Told) {
+        match told {
+            Told::AsUsual => {}
+            Told::As(name) => self.name_changes(from, name),
+            Told::Not => {
+                for noted in self.feed.iter_mut().flat_map(|feed| &mut feed.noted[from..]) {
+                    if let Noted::Key { cause: Cause::Client, becomes, .. } = noted {
+                        *becomes = Becomes::Gone(None);
+                    }
+                }
+            }
+        }
     }
 
     /// Calls what was noted behind the first `from` changes by another name: it is part of something greater.

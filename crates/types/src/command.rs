@@ -51,11 +51,13 @@ pub struct Keys {
     pub last: i8,
     /// Distance from one key to the next.
     pub step: i8,
+    /// The word that says how many more keys follow it; 0 if there is none.
+    pub counted: i8,
 }
 
 impl Keys {
     /// No keys.
-    pub const NONE: Keys = Keys { first: 0, last: 0, step: 0 };
+    pub const NONE: Keys = Keys::from(0, 0, 0);
     /// The first argument.
     pub const FIRST: Keys = Keys::from(1, 1, 1);
     /// The argument behind a subcommand.
@@ -65,12 +67,23 @@ impl Keys {
 
     /// Every `step`th word from `first` to `last`.
     pub const fn from(first: i8, last: i8, step: i8) -> Keys {
-        Keys { first, last, step }
+        Keys { first, last, step, counted: 0 }
+    }
+
+    /// As many as the word at this position says, behind it.
+    pub const fn counted(position: i8) -> Keys {
+        Keys::NONE.and_counted(position)
+    }
+
+    /// These, and then as many as the word at this position says.
+    #[must_use]
+    pub const fn and_counted(self, position: i8) -> Keys {
+        Keys { counted: position, ..self }
     }
 
     /// Whether there can be more than one.
     pub const fn are_many(self) -> bool {
-        self.first != self.last
+        self.first != self.last || self.counted != 0
     }
 }
 

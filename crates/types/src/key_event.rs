@@ -93,6 +93,26 @@ events! {
     ZRemRangeByScore = "zremrangebyscore", 'z';
     /// Members were removed by their names.
     ZRemRangeByLex = "zremrangebylex", 'z';
+    /// It is the intersection of sets.
+    SInterStore = "sinterstore", 's';
+    /// It is their union.
+    SUnionStore = "sunionstore", 's';
+    /// It is their difference.
+    SDiffStore = "sdiffstore", 's';
+    /// It is the intersection of sorted sets.
+    ZInterStore = "zinterstore", 'z';
+    /// It is their union.
+    ZUnionStore = "zunionstore", 'z';
+    /// It is their difference.
+    ZDiffStore = "zdiffstore", 'z';
+    /// It is a part of a sorted set.
+    ZRangeStore = "zrangestore", 'z';
+    /// It is what was sorted.
+    SortStore = "sortstore", 'l';
+    /// It is what a search for places has found.
+    GeoSearchStore = "geosearchstore", 'z';
+    /// It is what was found within a radius.
+    GeoRadiusStore = "georadiusstore", 'z';
     /// It was removed.
     Deleted = "del", 'g';
     /// It has another deadline.

@@ -19,6 +19,7 @@ pub mod key;
 pub mod key_event;
 pub mod log_limiter;
 mod marks;
+pub mod program;
 pub mod request;
 pub mod time;
 pub mod transaction;

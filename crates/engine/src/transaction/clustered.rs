@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use super::messages::{Messages, encoded};
+use super::script::Leg;
 use super::{OWN, Part, Phase, Transaction, Verdict};
 use crate::cluster::{Demand, FOR_TRANSACTION, PeerOutbox};
 use crate::{Engine, quantum};
@@ -208,6 +209,10 @@ impl Engine {
         may_split: bool,
     ) -> Option<&'static [u8]> {
         let bytes_max = self.coordinator()?.transaction_bytes_max();
+        let is_program = |leg: &Leg| matches!(leg, Leg::Program(_));
+        if transaction.script.iter().any(|script| script.legs.iter().any(is_program)) {
+            return Some(b"-ERR commands on several collections need a node without a cluster\r\n");
+        }
         let parts = &transaction.parts;
         let may_split = may_split && self.splits_transactions;
         let may_split = may_split && parts.iter().all(|part| part.watched.is_empty());

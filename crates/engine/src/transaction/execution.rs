@@ -66,6 +66,8 @@ enum Purpose {
     StoreIfNone,
     /// RENAME and its like.
     Transfer,
+    /// LMOVE and its like.
+    Program,
 }
 
 #[derive(Debug)]
@@ -205,8 +207,13 @@ impl Engine {
         outbox: &impl Outbox,
     ) {
         let ReplyForm::Resp(form) = reply.form else { unreachable!("only Redis has transactions") };
+        if let TransactionCommand::Program(call) = command {
+            self.note_keys_of(session, call, form);
+        }
         let decoder = resp(&mut session.decoder);
+        let database = decoder.database();
         let mut transfer = None;
+        let mut transaction = Transaction::new(outbox.asker(0), false);
         let (purpose, commands, count, watched) = match command {
             TransactionCommand::Execute => {
                 let Collected { commands, count, watched, .. } = *decoder.take_collected();
@@ -217,6 +224,11 @@ impl Engine {
             }
             TransactionCommand::StoreIfNone(Arguments(pairs)) => {
                 (Purpose::StoreIfNone, pairs.to_vec(), 0, Vec::new())
+            }
+            TransactionCommand::Program(call) => {
+                self.plan_call(&mut transaction, call, database);
+                transaction.leave_program_alone();
+                (Purpose::Program, call.arguments.0.to_vec(), 0, Vec::new())
             }
             TransactionCommand::Transfer(asked) => {
                 let target = asked.target.map(|Key { database, bytes }| {
@@ -249,8 +261,7 @@ impl Engine {
             // Longer values need not be read: they cannot be compared.
             answer_bytes_max = answer_bytes_max.min(COMPARED_BYTES_MAX);
         }
-        let is_inspection = matches!(purpose, Purpose::Watch | Purpose::Transfer);
-        let mut transaction = Transaction::new(outbox.asker(0), is_inspection);
+        transaction.is_inspection = matches!(purpose, Purpose::Watch | Purpose::Transfer);
         (transaction.transfer, transaction.room_max) = (transfer, answer_bytes_max);
         session.upcoming = Upcoming::Transaction(Box::new(Execution {
             purpose,
@@ -258,7 +269,7 @@ impl Engine {
             commands,
             count,
             watched,
-            database: decoder.database(),
+            database,
             now: context.now,
             has_conditions: false,
             has_looked: false,

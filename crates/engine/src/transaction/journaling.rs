@@ -175,7 +175,7 @@ impl Transaction {
     fn writes_here(&self) -> bool {
         let mut requests = self.parts[self.due].requests.iter();
         self.has_all_keys() && !self.is_unasked()
-            || self.script.is_some()
+            || self.script.as_ref().is_some_and(|script| !script.only_reads())
             || self.transfer.as_ref().is_some_and(|transfer| !transfer.is_comparison())
             || requests.any(|it| decoded(it, &DatabaseMap::default()).operation.may_change())
     }

@@ -40,6 +40,11 @@ impl Locks {
         self.owner_of_all.is_none() && self.owners.get(&hash).is_none_or(|other| *other == owner)
     }
 
+    /// Whether the key is locked for `owner`.
+    pub(super) fn belongs_to(&self, hash: KeyHash, owner: ClientRef) -> bool {
+        self.owner_of_all == Some(owner) || self.owners.get(&hash) == Some(&owner)
+    }
+
     /// Locks a key for `owner`, who may have it already. False if it is another's.
     pub(super) fn take(&mut self, hash: KeyHash, owner: ClientRef) -> bool {
         self.owner_of_all.is_none() && *self.owners.entry(hash).or_insert(owner) == owner

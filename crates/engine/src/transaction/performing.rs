@@ -34,7 +34,7 @@ impl Engine {
             if !is_short && *budget == 0 {
                 return Err(Pause::Turn);
             }
-            if *number >= watched.len() {
+            if *number >= watched.len() && scripted.claims.binary_search(number).is_err() {
                 let work = self.shard.work();
                 let allowance = Allowance::of(*room);
                 let request = decoded(message, &self.transactions.databases);

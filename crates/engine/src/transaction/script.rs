@@ -10,7 +10,8 @@
 //! Refused: sending the stages off from the connection, which may have to wait for its client with keys locked.
 
 use super::messages::Messages;
-use super::{Part, Pause, Phase, SHORT_ANSWER_BYTES, Transaction, Verdict, decoded};
+use super::program::Programs;
+use super::{Part, Pause, Phase, SHORT_ANSWER_BYTES, Transaction, Verdict, decoded, place_of};
 use crate::{Engine, quantum};
 use ringlane_functions::Chain;
 use ringlane_types::DatabaseMap;
@@ -28,7 +29,8 @@ const ALL_KEYS_REQUESTS: u32 = 64;
 /// The order in which the requests of all parts are performed.
 #[derive(Debug, Default)]
 pub(super) struct Script {
-    legs: Vec<Leg>,
+    pub(super) legs: Vec<Leg>,
+    pub(super) programs: Programs,
     /// The first leg of the last stage.
     stage: usize,
     /// The leg that is due, and how many cores have done it if it is for all.
@@ -53,6 +55,8 @@ pub(super) enum Leg {
     Flush(Databases),
     /// The keys of this database are counted.
     Count(Database),
+    /// The program with this number runs, wherever its requests lead.
+    Program(usize),
 }
 
 /// What a part keeps for a script.
@@ -62,6 +66,8 @@ pub(super) struct Scripted {
     links: Vec<(usize, Link, Option<KeyEvent>)>,
     /// For each request, the length of its key's value when that was locked.
     pub(super) held: Vec<u32>,
+    /// The ascending numbers of the requests that only lock a key for a program.
+    pub(super) claims: Vec<usize>,
     /// The position and the number of the request that is due.
     cursor: (usize, usize),
 }
@@ -74,7 +80,7 @@ impl Scripted {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&self.links[..]) + size_of_val(&self.held[..])
+        size_of_val(&self.links[..]) + size_of_val(&self.held[..]) + size_of_val(&self.claims[..])
     }
 }
 
@@ -101,7 +107,18 @@ impl Script {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&self.legs[..])
+        size_of_val(&self.legs[..]) + self.programs.bytes()
+    }
+
+    /// Has the program with this number run next.
+    pub(super) fn push_program(&mut self, number: usize) {
+        self.legs.push(Leg::Program(number));
+    }
+
+    /// Whether it is nothing but programs that change nothing.
+    pub(super) fn only_reads(&self) -> bool {
+        let reads = |leg: &Leg| matches!(*leg, Leg::Program(it) if !self.programs.writes(it));
+        !self.legs.is_empty() && self.legs.iter().all(reads) && self.databases.is_identity()
     }
 
     /// Whether it would keep all other clients waiting while it goes back and forth without end.
@@ -144,7 +161,7 @@ impl Transaction {
         script.legs.extend(leg.map(|leg| match leg {
             Leg::Flush(databases) => Leg::Flush(script.databases.stored_in(databases)),
             Leg::Count(database) => Leg::Count(script.databases.stored(database)),
-            Leg::Requests { .. } => unreachable!("they are of one core"),
+            Leg::Requests { .. } | Leg::Program(_) => unreachable!("they are not for all cores"),
         }));
         self.begin_stage()
     }
@@ -180,7 +197,11 @@ impl Transaction {
         let is_top = self.due + 1 == self.parts.len() && self.verdict == Verdict::Performed;
         let Some(script) = self.script.as_mut().filter(|_| is_top) else { return Ok(()) };
         while let Some(&leg) = script.legs.get(script.due.0) {
-            if let Leg::Requests { core, end } = leg {
+            if let Leg::Program(number) = leg {
+                *budget = budget.checked_sub(1).ok_or(Pause::Turn)?;
+                let known = (&self.parts[..], &mut self.expected);
+                self.expected_bytes += script.programs.estimate(number, known, most);
+            } else if let Leg::Requests { core, end } = leg {
                 let at = place_of(&self.parts, core);
                 let part = &mut self.parts[at];
                 while let (position, number) = part.scripted.cursor
@@ -204,11 +225,6 @@ impl Transaction {
     }
 }
 
-/// Where the part of `core` is.
-fn place_of(parts: &[Part], core: u32) -> usize {
-    parts.binary_search_by_key(&core, |part| part.core).expect("every leg has its part")
-}
-
 impl Engine {
     /// Follows a script as far as it stays here. Returns the core that is due next, which is the last one if the
     /// way down begins.
@@ -221,7 +237,8 @@ impl Engine {
         loop {
             let script = transaction.script.as_mut().expect("it follows one");
             let (due, visited) = script.due;
-            let Some(&leg) = script.legs.get(due) else {
+            let goes_on = transaction.verdict == Verdict::Performed;
+            let Some(&leg) = script.legs.get(due).filter(|_| goes_on) else {
                 script.counts.reverse();
                 script.chain = Chain::default();
                 transaction.due = transaction.parts.len() - 1;
@@ -231,6 +248,13 @@ impl Engine {
             let core = match leg {
                 Leg::Requests { core, .. } => core,
                 Leg::Flush(_) | Leg::Count(_) => transaction.parts[visited].core,
+                Leg::Program(number) => {
+                    if let Some(core) = self.run_program(transaction, number, now, budget)? {
+                        return Ok(core);
+                    }
+                    transaction.script.as_mut().expect("it follows one").due.0 += 1;
+                    continue;
+                }
             };
             if core != self.config.core {
                 return Ok(core);

@@ -16,6 +16,7 @@ use crate::categories::{
     WRITE_KEY, WRITE_LIST, WRITE_SET, WRITE_SORTED_SET,
 };
 use crate::categories::{READ_GEO, READ_HLL, WRITE_GEO, WRITE_HLL};
+use crate::categories::{SORT, slow};
 use ringlane_types::ValueType;
 use ringlane_types::call::Function;
 use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys};
@@ -138,6 +139,9 @@ impl RespCommand {
 
     /// Whether its answer may be a list of pairs.
     pub(crate) fn lists_pairs(self) -> bool {
+        if matches!(self, Self::ZInter | Self::ZUnion | Self::ZDiff) {
+            return true;
+        }
         self.spec().function.is_some_and(|function| {
             matches!(function.value_type(), ValueType::Hash | ValueType::SortedSet)
                 && !matches!(function, Function::HScan | Function::ZScan)
@@ -246,7 +250,9 @@ commands! {
     /// Adds elements to a HyperLogLog.
     PfAdd b"PFADD" -2 "KEY [ELEMENT...]", Write, Keys::FIRST, Each, WRITE_HLL => PfAdd;
     /// Returns about how many different elements a HyperLogLog has seen.
-    PfCount b"PFCOUNT" 2 "KEY", Read, Keys::FIRST, Each, READ_HLL => PfCount;
+    PfCount b"PFCOUNT" -2 "KEY...", Read, Keys::ALL, All, READ_HLL => PfCount;
+    /// Adds to a HyperLogLog what others have seen.
+    PfMerge b"PFMERGE" -2 "KEY [KEY...]", Write, Keys::ALL, All, slow(WRITE_HLL);
     /// Counts the bits that are set.
     BitCount b"BITCOUNT" -2 "KEY [START [END [BYTE|BIT]]]", Read, Keys::FIRST, Each, READ_BITS => BitCount;
     /// Finds the first bit that is set, or is not.
@@ -428,6 +434,16 @@ commands! {
     LTrim b"LTRIM" 4 "KEY FIRST LAST", Write, Keys::FIRST, Each, WRITE_LIST => LTrim;
     /// Finds elements of a list.
     LPos b"LPOS" -3 "KEY VALUE [RANK NUMBER] [COUNT NUMBER] [MAXLEN NUMBER]", Read, Keys::FIRST, Each, READ_LIST => LPos;
+    /// Moves an element from one list to another.
+    LMove b"LMOVE" 5 "KEY KEY LEFT|RIGHT LEFT|RIGHT", Write, TWO, All, slow(WRITE_LIST);
+    /// Moves the last element of a list to the beginning of another.
+    RPopLPush b"RPOPLPUSH" 3 "KEY KEY", Write, TWO, All, slow(WRITE_LIST);
+    /// Takes elements of the first list that has any.
+    LMPop b"LMPOP" -4 "NUMKEYS KEY... LEFT|RIGHT [COUNT NUMBER]", Write, Keys::counted(1), All, slow(WRITE_LIST);
+    /// Returns or stores the elements of a list, set or sorted set in order.
+    Sort b"SORT" -2 "KEY [BY PATTERN] [LIMIT OFFSET COUNT] [GET PATTERN...] [ASC|DESC] [ALPHA] [STORE KEY]", Read to Write, Keys::FIRST, Each, SORT.and(Categories::WRITE);
+    /// Returns the elements of a list, set or sorted set in order.
+    SortRo b"SORT_RO" -2 "KEY [BY PATTERN] [LIMIT OFFSET COUNT] [GET PATTERN...] [ASC|DESC] [ALPHA]", Read, Keys::FIRST, Each, SORT.and(Categories::READ);
     /// Stores fields of a hash.
     HSet b"HSET" -4 "KEY FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_HASH => HSet;
     /// Stores a field of a hash if there is none.
@@ -478,6 +494,22 @@ commands! {
     SRandMember b"SRANDMEMBER" -2 "KEY [COUNT]", Read, Keys::FIRST, Each, READ_SET => SRandMember;
     /// Iterates over the members of a set.
     SScan b"SSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER]", Read, Keys::FIRST, Each, READ_SET => SScan;
+    /// Moves a member from one set to another.
+    SMove b"SMOVE" 4 "KEY KEY MEMBER", Write, TWO, All, WRITE_SET;
+    /// Returns the members that all sets have.
+    SInter b"SINTER" -2 "KEY...", Read, Keys::ALL, All, slow(READ_SET);
+    /// Counts the members that all sets have.
+    SInterCard b"SINTERCARD" -3 "NUMKEYS KEY... [LIMIT NUMBER]", Read, Keys::counted(1), All, slow(READ_SET);
+    /// Stores the members that all sets have.
+    SInterStore b"SINTERSTORE" -3 "KEY KEY...", Write, Keys::ALL, All, slow(WRITE_SET);
+    /// Returns the members that any set has.
+    SUnion b"SUNION" -2 "KEY...", Read, Keys::ALL, All, slow(READ_SET);
+    /// Stores the members that any set has.
+    SUnionStore b"SUNIONSTORE" -3 "KEY KEY...", Write, Keys::ALL, All, slow(WRITE_SET);
+    /// Returns the members that only the first set has.
+    SDiff b"SDIFF" -2 "KEY...", Read, Keys::ALL, All, slow(READ_SET);
+    /// Stores the members that only the first set has.
+    SDiffStore b"SDIFFSTORE" -3 "KEY KEY...", Write, Keys::ALL, All, slow(WRITE_SET);
     /// Adds members to a sorted set, or changes their scores.
     ZAdd b"ZADD" -4 "KEY [NX|XX] [GT|LT] [CH] [INCR] SCORE MEMBER...", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZAdd;
     /// Adds to the score of a member of a sorted set.
@@ -514,6 +546,24 @@ commands! {
     ZPopMin b"ZPOPMIN" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZPopMin;
     /// Takes the members with the highest scores of a sorted set.
     ZPopMax b"ZPOPMAX" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZPopMax;
+    /// Takes members of the first sorted set that has any.
+    ZMPop b"ZMPOP" -4 "NUMKEYS KEY... MIN|MAX [COUNT NUMBER]", Write, Keys::counted(1), All, slow(WRITE_SORTED_SET);
+    /// Stores a part of a sorted set.
+    ZRangeStore b"ZRANGESTORE" -5 "KEY KEY START STOP [BYSCORE|BYLEX] [REV] [LIMIT OFFSET COUNT]", Write, TWO, All, slow(WRITE_SORTED_SET);
+    /// Returns the members that all sorted sets have.
+    ZInter b"ZINTER" -3 "NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
+    /// Counts the members that all sorted sets have.
+    ZInterCard b"ZINTERCARD" -3 "NUMKEYS KEY... [LIMIT NUMBER]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
+    /// Stores the members that all sorted sets have.
+    ZInterStore b"ZINTERSTORE" -4 "KEY NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX]", Write, Keys::FIRST.and_counted(2), All, slow(WRITE_SORTED_SET);
+    /// Returns the members that any sorted set has.
+    ZUnion b"ZUNION" -3 "NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
+    /// Stores the members that any sorted set has.
+    ZUnionStore b"ZUNIONSTORE" -4 "KEY NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX]", Write, Keys::FIRST.and_counted(2), All, slow(WRITE_SORTED_SET);
+    /// Returns the members that only the first sorted set has.
+    ZDiff b"ZDIFF" -3 "NUMKEYS KEY... [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
+    /// Stores the members that only the first sorted set has.
+    ZDiffStore b"ZDIFFSTORE" -4 "KEY NUMKEYS KEY...", Write, Keys::FIRST.and_counted(2), All, slow(WRITE_SORTED_SET);
     /// Removes a range of a sorted set.
     ZRemRangeByRank b"ZREMRANGEBYRANK" 4 "KEY START STOP", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZRemRangeByRank;
     /// Removes the members of a sorted set within a range of scores.
@@ -532,12 +582,14 @@ commands! {
     GeoHash b"GEOHASH" -2 "KEY [MEMBER...]", Read, Keys::FIRST, Each, READ_GEO => GeoHash;
     /// Returns the places within a circle or box.
     GeoSearch b"GEOSEARCH" -7 "KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]", Read, Keys::FIRST, Each, READ_GEO => GeoSearch;
+    /// Stores the places within a circle or a box.
+    GeoSearchStore b"GEOSEARCHSTORE" -8 "KEY KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [STOREDIST]", Write, TWO, All, WRITE_GEO;
     /// Returns the places around a point.
-    GeoRadius b"GEORADIUS" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadius;
+    GeoRadius b"GEORADIUS" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, Keys::FIRST, Each, WRITE_GEO => GeoRadius;
     /// Returns the places around a point, and never stores them.
     GeoRadiusRo b"GEORADIUS_RO" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadius;
     /// Returns the places around one of them.
-    GeoRadiusByMember b"GEORADIUSBYMEMBER" -5 "KEY MEMBER RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadiusByMember;
+    GeoRadiusByMember b"GEORADIUSBYMEMBER" -5 "KEY MEMBER RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, Keys::FIRST, Each, WRITE_GEO => GeoRadiusByMember;
     /// Returns the places around one of them, and never stores them.
     GeoRadiusByMemberRo b"GEORADIUSBYMEMBER_RO" -5 "KEY MEMBER RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadiusByMember;
     /// Iterates over the members of a sorted set.

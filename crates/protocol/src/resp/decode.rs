@@ -8,6 +8,7 @@
 //! | on channels | `channels` |
 //! | about transactions | `transaction` |
 //! | that store what comes of other keys' values | `transfer` |
+//! | on several collections | `program` |
 //! | on several keys | `several_keys` |
 //! | about the connection | `connection` |
 //! | about slots and nodes | `cluster` |
@@ -40,6 +41,7 @@ mod line;
 mod login;
 mod maintenance;
 mod node;
+mod program;
 mod several_keys;
 mod spoken;
 mod strings;
@@ -480,7 +482,10 @@ impl RespDecoder {
         if call.command.is_transfer() {
             return call.transfer();
         }
-        if spec.keys.are_many() {
+        if let Some(program) = call.command.program(call.arguments) {
+            return call.run(program);
+        }
+        if spec.keys.are_many() && call.command.spec().function.is_none() {
             return self.first_key(&call, input);
         }
         if spec.categories.contain(Categories::CONNECTION) {

@@ -225,6 +225,9 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
         match item {
             DataItem::List(2) if has_pairs => {}
             DataItem::Null if form.marks & LISTED != 0 => encode_no_list(form, out),
+            DataItem::Null if matches!(form.command, RespCommand::LMPop | RespCommand::ZMPop) => {
+                encode_no_list(form, out);
+            }
             DataItem::Null => out.bytes(b"$-1\r\n"),
             DataItem::Boolean(yes) => number(b":", yes.into(), out),
             DataItem::Map(pairs) => number(b"*", 2 * pairs as i64, out),

@@ -6,6 +6,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories, Keys};
 use ringlane_types::data::DataWriter;
 use ringlane_types::glob::{PATTERN_BYTES_MAX, Pattern};
+use ringlane_types::program::key_count;
 
 /// The answer to COMMAND, or to a subcommand of it, with these arguments.
 pub(super) fn describe(command: RespCommand, names: Arguments<'_>, answer: &mut DataWriter<'_>) {
@@ -88,23 +89,34 @@ pub(super) fn keys_of<'b>(words: Arguments<'b>) -> Result<Vec<&'b [u8]>, Refusal
     if !command.spec().accepts(count) {
         return Err("ERR Invalid number of arguments specified for command".into());
     }
-    let keys = command.spec().command.keys;
-    if keys == Keys::NONE {
+    if command.spec().command.keys == Keys::NONE {
         return Err("ERR The command has no key arguments".into());
     }
-    Ok(keys_among(words, count, keys).collect())
+    Ok(keys_among(command, words, count).collect())
 }
 
-/// The keys among the `count` words of a command that has some.
+/// The keys among the `count` words of a command.
 pub(super) fn keys_among(
+    command: RespCommand,
     words: Arguments<'_>,
     count: usize,
-    keys: Keys,
 ) -> impl Iterator<Item = &[u8]> {
+    // Some programs have keys among their options.
+    let program = command.program(behind_name(words));
+    let keys = if program.is_some() { Keys::NONE } else { command.spec().command.keys };
     // The last one is counted from the end if it is negative.
-    let (first, step) = (keys.first as usize, keys.step as usize);
     let end = if keys.last < 0 { count as i64 + 1 } else { 1 } + i64::from(keys.last);
-    words.take(end as usize).skip(first).step_by(step)
+    let end = if keys.first == 0 { 0 } else { end as usize };
+    let placed = words.take(end).skip(keys.first as usize).step_by(keys.step.max(1) as usize);
+    let mut rest = words.take(count).skip(keys.counted as usize);
+    let counted = if keys.counted == 0 { 0 } else { key_count(rest.next()) };
+    placed.chain(rest.take(counted)).chain(program.into_iter().flat_map(|call| call.keys()))
+}
+
+/// The words of a command but the first.
+pub(super) fn behind_name(mut words: Arguments<'_>) -> Arguments<'_> {
+    words.next();
+    words
 }
 
 /// The command or subcommand with this name: `client|kill`.
@@ -138,6 +150,13 @@ fn information(command: RespCommand, answer: &mut DataWriter<'_>) {
     }
     if spec.categories.contain(Categories::FAST) {
         flags.push("fast");
+    }
+    let stores_by_option = matches!(
+        command,
+        RespCommand::Sort | RespCommand::GeoRadius | RespCommand::GeoRadiusByMember
+    );
+    if spec.keys.counted != 0 || stores_by_option {
+        flags.push("movablekeys");
     }
     answer.list(10);
     name(command, answer);

@@ -45,6 +45,7 @@ pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
 
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
+use ringlane_types::program::ProgramCall;
 
 /// What is performed as one, whichever cores the keys belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub enum TransactionCommand<'b> {
     StoreIfNone(Arguments<'b>),
     /// RENAME and its like: store what comes of other keys' values.
     Transfer(Transfer<'b>),
+    /// LMOVE, SINTER and their like.
+    Program(ProgramCall<'b>),
 }
 
 /// The fixed part of a reply.

@@ -7,6 +7,7 @@ use crate::ValueType;
 use crate::call::{Call, Function, integer};
 use crate::command::Access;
 use crate::hash::KeyHash;
+use crate::program::ProgramNeeds;
 use crate::request::{Operation, Request, StoreMode};
 
 /// Bytes that an answer without a value may take, beside its key.
@@ -19,6 +20,8 @@ pub struct Expected {
     growth: HashMap<KeyHash, usize>,
     /// The longest values that chains may have put under keys.
     put: HashMap<KeyHash, usize>,
+    /// The most that programs may have added to keys.
+    gained: HashMap<KeyHash, usize>,
     /// The most that the last chain may carry, and that any may.
     carried: usize,
     carried_max: usize,
@@ -33,7 +36,8 @@ impl Expected {
         held: impl FnOnce() -> usize,
     ) -> usize {
         let put = self.put.get(&request.hash).copied().unwrap_or(0);
-        let held = || held().max(put);
+        let gained = self.gained.get(&request.hash).copied().unwrap_or(0);
+        let held = || held().max(put) + gained;
         match role {
             Role::Condition(_) | Role::Link(Link { kind: LinkKind::Vacant, .. }) => {}
             Role::Link(Link { kind: LinkKind::Take | LinkKind::Bits(_), is_first }) => {
@@ -49,6 +53,31 @@ impl Expected {
             _ => return self.value_bytes((request, bytes), most, held),
         }
         0
+    }
+
+    /// Most bytes that the answer of the next program brings. `keys` are its keys with the lengths of their values
+    /// before the transaction. What it holds only while it runs counts as carried.
+    pub fn program_bytes(
+        &mut self,
+        needs: &ProgramNeeds,
+        keys: impl Iterator<Item = (KeyHash, usize)>,
+        most: usize,
+    ) -> usize {
+        let (mut read, mut target) = (0, None);
+        for (number, (hash, held)) in keys.enumerate() {
+            let of = |map: &HashMap<KeyHash, usize>| map.get(&hash).copied().unwrap_or(0);
+            match needs.target {
+                Some((at, times)) if at == number => target = Some((hash, times)),
+                _ => read += held.max(of(&self.put)) + of(&self.growth) + of(&self.gained),
+            }
+        }
+        if let Some((hash, times)) = target {
+            let gained = self.gained.entry(hash).or_default();
+            *gained = read.saturating_mul(times).min(most).max(*gained);
+        }
+        let work = read.saturating_mul(needs.work_times).min(needs.work_bytes_max);
+        self.carried_max = self.carried_max.max(needs.room_min + work);
+        read.saturating_mul(needs.answer_times).min(most)
     }
 
     /// Most bytes that any of its chains carries.

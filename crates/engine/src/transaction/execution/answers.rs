@@ -63,6 +63,9 @@ impl Engine {
                     Err(failure) => self.answer_failure(*form, &failure, now, out),
                 }
             }
+            Purpose::Program => {
+                self.answer_failure(*form, &transaction.next_program_answer(), now, out);
+            }
             Purpose::Execute if !*is_begun => {
                 encode_list_of(*count, out);
                 *is_begun = true;

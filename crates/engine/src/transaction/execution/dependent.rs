@@ -22,6 +22,7 @@ use ringlane_types::call::{Arguments, Call, CommonForm};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataWriter};
 use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store};
 use ringlane_types::time::Deadline;
 use ringlane_types::transaction::{Link, LinkKind};
@@ -39,6 +40,7 @@ pub(super) enum Dependent<'b> {
     Chain(Chained<'b>),
     /// LCS: both values are read, and compared when the answer is due.
     Comparison(CommonForm, Arguments<'b>),
+    Program(ProgramCall<'b>),
     Flush(Databases),
     /// A flush that the node allows nobody.
     ForbiddenFlush,
@@ -131,6 +133,9 @@ impl Engine {
                     _ => Dependent::Chain(Chained::Transfer(transfer)),
                 }
             }
+            Step::Transaction { command: TransactionCommand::Program(call), .. } => {
+                Dependent::Program(call)
+            }
             Step::Transaction { command: StoreIfNone(pairs), .. } => {
                 Dependent::Chain(Chained::StoreIfNone(pairs))
             }
@@ -170,12 +175,14 @@ impl Engine {
             Dependent::Chain(_) | Dependent::Flush(_) | Dependent::Swap(_) => {
                 check_write(*has_looked)?;
             }
+            Dependent::Program(call) => check_write(*has_looked && call.writes())?,
             _ => {}
         }
         match dependent {
             Dependent::Chain(chained) => {
                 self.plan_chain((chained, form_of(reply)), database, transaction, context);
             }
+            Dependent::Program(call) => self.plan_call(transaction, call, database),
             Dependent::Comparison(_, keys) => {
                 let operation = Operation::Get(Get { omits_value: false, ..Get::INSPECT });
                 for key in keys {
@@ -257,6 +264,7 @@ impl Engine {
                 session.spend(work + quantum::of_input(values.iter().map(Vec::len).sum()));
                 failure.or_else(|| data(&answer))
             }
+            Dependent::Program(_) => Some(encoded(&transaction.next_program_answer())),
             Dependent::Count(_) => {
                 DataWriter(&mut bytes).integer(transaction.next_count() as i64);
                 None

@@ -5,9 +5,10 @@ use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::adjusting::limit_deadline;
 use crate::{Engine, Session, quantum};
-use ringlane_protocol::resp::Watched;
+use ringlane_protocol::resp::{RespForm, Watched};
 use ringlane_protocol::{Context, Reply, ReplyForm, Step};
 use ringlane_types::command::Access;
+use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Get, Operation, Request, Store};
 use ringlane_types::time::Deadline;
 
@@ -38,7 +39,7 @@ impl Engine {
         let Execution { purpose, commands, watched, database, position, stage, .. } = execution;
         let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
         match purpose {
-            Purpose::Watch | Purpose::Transfer => return false,
+            Purpose::Watch | Purpose::Transfer | Purpose::Program => return false,
             Purpose::Execute => {
                 let Some(Watched { key, hash, seen }) = watched.pop() else { return false };
                 let request = Request { key: &key, hash, operation: Operation::Get(Get::INSPECT) };
@@ -64,6 +65,9 @@ impl Engine {
         session: &mut Session,
         context: &Context<'_>,
     ) -> bool {
+        if execution.purpose == Purpose::Program {
+            return false;
+        }
         if execution.purpose == Purpose::Execute {
             return self.plan_collected(execution, session, context).unwrap_or_else(|error| {
                 execution.refuse(&error);
@@ -132,6 +136,9 @@ impl Engine {
                 {
                     keys.for_each(|key| self.note_read(session, key));
                 }
+                if let Dependent::Program(call) = dependent {
+                    self.note_keys_of(session, call, *form);
+                }
                 let planned = (&mut **transaction, has_looked);
                 self.plan_dependent((dependent, &reply), chosen, planned, context)?;
                 session.spend(quantum::of_words(consumed));
@@ -145,6 +152,18 @@ impl Engine {
             step => unreachable!("no transaction has {step:?}"),
         }
         Ok(true)
+    }
+
+    /// Notes the keys of a program for a client that wants to hear when what it has read changes.
+    pub(super) fn note_keys_of(
+        &mut self,
+        session: &mut Session,
+        call: ProgramCall<'_>,
+        form: RespForm,
+    ) {
+        if form.is_tracked() && !call.writes() {
+            call.keys().for_each(|key| self.note_read(session, key));
+        }
     }
 
     fn plan_request(

@@ -43,7 +43,7 @@ fn keys_and_access_belong_together() {
         let gathers = spec.gather != Gather::Each && !spec.categories.contain(PUBSUB);
         assert_eq!(spec.keys.are_many(), gathers, "{}", spec.name);
         if let Some(function) = row.function {
-            assert_eq!((spec.keys, spec.access), (Keys::FIRST, function.access()), "{}", spec.name);
+            assert_eq!((spec.keys.first, spec.access), (1, function.access()), "{}", spec.name);
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::{AdminCommand, Context, Reply, ReplyForm, Step};
 use ringlane_types::call::{self, Arguments};
 use ringlane_types::command::{Categories, Keys};
 use ringlane_types::key::{Database, Databases};
+use ringlane_types::program::ProgramCall;
 use ringlane_types::users::{Denial, KeyUse, Rights, User};
 
 impl RespDecoder {
@@ -64,7 +65,10 @@ fn check(
     let (wanted, mut arguments) = (KeyUse::of(spec.categories), words.skip(1));
     if spec.keys != Keys::NONE {
         rights.check_databases(Databases::only(database))?;
-        let mut keys = introspection::keys_among(words, count, spec.keys);
+        if let Some(call) = command.program(introspection::behind_name(words)) {
+            return check_program(rights, call);
+        }
+        let mut keys = introspection::keys_among(command, words, count);
         return keys.try_for_each(|key| rights.check_key(key, wanted));
     }
     match command {
@@ -93,6 +97,16 @@ fn check(
         }
         _ => Ok(()),
     }
+}
+
+fn check_program(rights: &Rights, call: ProgramCall<'_>) -> Result<(), Denial> {
+    // Which keys patterns make is not known before it runs.
+    if call.patterns().next().is_some() {
+        rights.check_all_keys(KeyUse::Read)?;
+    }
+    let wanted = if call.kind.takes() { KeyUse::Write } else { KeyUse::Read };
+    call.sources().try_for_each(|key| rights.check_key(key, wanted))?;
+    call.target().map_or(Ok(()), |key| rights.check_key(key, KeyUse::Write))
 }
 
 impl<'b> Invocation<'b, '_> {

@@ -29,11 +29,17 @@ impl KeysLeft {
 }
 
 impl RespCommand {
+    /// Whether its keys are worked on together, by a program.
+    fn has_collections(self) -> bool {
+        self == Self::PfCount || self.program(Arguments(b"")).is_some()
+    }
+
     /// Whether each of its keys, or names of channels, is asked for by a request of its own.
     pub(super) fn asks_key_by_key(self) -> bool {
         use RespCommand::*;
         let command = &self.spec().command;
-        let is_whole = matches!(self, MSetNx | Watch) || self.is_transfer();
+        let is_whole =
+            matches!(self, MSetNx | Watch) || self.is_transfer() || self.has_collections();
         command.keys.are_many() && !is_whole || self.on_channel(b"").is_some()
     }
 }

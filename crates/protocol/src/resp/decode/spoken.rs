@@ -10,7 +10,7 @@ use super::{RespDecoder, find};
 use crate::resp::RespCommand;
 use crate::resp::introspection::keys_among;
 use ringlane_types::call::{Arguments, bulk_length};
-use ringlane_types::command::{Categories, Keys};
+use ringlane_types::command::Categories;
 
 /// Words of a command that are shown, and among which keys are looked for.
 const WORDS_MAX: usize = 128;
@@ -77,9 +77,7 @@ impl<'b> Spoken<'b> {
 
     /// Its keys, as far as they are shown.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        let keys = self.command.spec().command.keys;
-        let all = (keys != Keys::NONE).then(|| keys_among(Arguments(&self.list), self.count, keys));
-        all.into_iter().flatten().take(WORDS_MAX)
+        keys_among(self.command, Arguments(&self.list), self.count).take(WORDS_MAX)
     }
 
     /// Shows its words in order.

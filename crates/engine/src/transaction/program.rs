@@ -1,0 +1,280 @@
+//! [Programs](ringlane_types::program) as legs of a [script](super::script): alone, or among the commands of EXEC.
+//!
+//! The keys of a program are locked on the way up, by requests that are not performed: its *claims*. At the top the
+//! transaction goes wherever the program's next request leads. It waits for nobody meanwhile.
+//!
+//! A program that is alone begins with little room, and goes home for more if it needs that before it has changed
+//! anything. Among other commands it cannot, so its room is estimated from the lengths of its keys.
+
+use super::messages::Messages;
+use super::{OWN, Part, Pause, SHORT_ANSWER_BYTES, Transaction, Verdict, place_of};
+use crate::adjusting::limit_deadline;
+use crate::{Engine, quantum};
+use ringlane_shard::LongCall;
+use ringlane_types::DatabaseMap;
+use ringlane_types::codec;
+use ringlane_types::data::Data;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
+use ringlane_types::program::{
+    Ask, Program, ProgramCall, ProgramContext, ProgramNeeds, ProgramStep, Reach, Told,
+};
+use ringlane_types::request::{Get, NEEDS_SLICES, Operation, Request, Response};
+use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::transaction::Expected;
+
+const UNDECLARED: &[u8] = b"-ERR the key was not named beforehand, so it is not locked\r\n";
+/// What an argument of a request counts, in requests: each may be looked up or stored.
+const ARGUMENT_REQUESTS: u32 = 2;
+
+/// The programs of a transaction.
+#[derive(Debug, Default)]
+pub(super) struct Programs {
+    running: Vec<Running>,
+    answers: Messages,
+    /// Where the next answer begins that was not written yet.
+    read: usize,
+    /// The only program is all that the transaction does.
+    is_alone: bool,
+}
+
+/// A program, and what its requests need to be performed.
+#[derive(Debug)]
+struct Running {
+    /// `None` once it is done.
+    program: Option<Box<dyn Program>>,
+    needs: ProgramNeeds,
+    claims: Vec<Claim>,
+    database: Database,
+    /// How earlier commands of the transaction have exchanged databases.
+    databases: DatabaseMap,
+    /// The request that it has asked for, encoded, and the core of that until it is performed.
+    request: Vec<u8>,
+    due: Option<(u32, Told)>,
+}
+
+/// A key that is locked for a program: which request of which part that is.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    core: u32,
+    number: usize,
+    hash: KeyHash,
+}
+
+impl Programs {
+    pub(super) fn bytes(&self) -> usize {
+        let claims = self.running.iter().map(|it| size_of::<Running>() + it.needs.own_bytes);
+        self.answers.bytes() + claims.sum::<usize>()
+    }
+
+    /// Whether the one with this number may change anything.
+    pub(super) fn writes(&self, number: usize) -> bool {
+        self.running[number].needs.writes
+    }
+
+    /// Most bytes that the answer of the one with this number may have, once its keys are locked.
+    pub(super) fn estimate(
+        &self,
+        number: usize,
+        (parts, expected): (&[Part], &mut Expected),
+        most: usize,
+    ) -> usize {
+        let Running { needs, claims, .. } = &self.running[number];
+        if self.is_alone {
+            return needs.room_min;
+        }
+        let held = |claim: &Claim| parts[place_of(parts, claim.core)].scripted.held[claim.number];
+        let keys = claims.iter().map(|claim| (claim.hash, held(claim) as usize));
+        SHORT_ANSWER_BYTES + expected.program_bytes(needs, keys, most)
+    }
+}
+
+impl Transaction {
+    fn programs(&mut self) -> &mut Programs {
+        &mut self.script.as_mut().expect("programs are legs").programs
+    }
+
+    /// Notes that its only program is all that it does.
+    pub(super) fn leave_program_alone(&mut self) {
+        self.programs().is_alone = true;
+    }
+
+    /// The answer of its next program.
+    pub(super) fn next_program_answer(&mut self) -> Response<'_> {
+        let programs = self.programs();
+        let (message, next) = programs.answers.at(programs.read).expect("one for each program");
+        programs.read = next;
+        codec::decode_response(message).expect(OWN)
+    }
+}
+
+impl Engine {
+    /// Adds a command on several keys of `database`.
+    pub(super) fn plan_call(
+        &self,
+        transaction: &mut Transaction,
+        call: ProgramCall<'_>,
+        database: Database,
+    ) {
+        let staging = call.staging();
+        let keys = call.keys().chain(staging.as_deref());
+        let (program, needs) = (ringlane_programs::start(call), ringlane_programs::needs(call));
+        self.plan_program(transaction, (program, needs), keys, database);
+    }
+
+    /// Adds a program that names these `keys` of `database`, behind all other commands.
+    pub(super) fn plan_program<'k>(
+        &self,
+        transaction: &mut Transaction,
+        (program, needs): (Box<dyn Program>, ProgramNeeds),
+        keys: impl Iterator<Item = &'k [u8]>,
+        database: Database,
+    ) {
+        let databases = transaction.begin_stage().databases;
+        let claim = |bytes: &[u8]| {
+            let hash = self.hash_among(&databases, Key { database, bytes });
+            let request = Request { key: bytes, hash, operation: Operation::Get(Get::INSPECT) };
+            let part = transaction.part(self.owner(&request));
+            let number = part.requests.count();
+            part.scripted.claims.push(number);
+            part.requests.push_request(&request);
+            Claim { core: part.core, number, hash }
+        };
+        let claims: Vec<Claim> = keys.map(claim).collect();
+        if needs.reach == Reach::Node {
+            transaction.push_for_all(None, self.config.core_count);
+        } else if claims.is_empty() {
+            transaction.part(self.config.core);
+        }
+        let script = transaction.begin_stage();
+        script.is_exclusive |= needs.reach > Reach::Keys;
+        script.push_program(script.programs.running.len());
+        let (program, request) = (Some(program), Vec::new());
+        let running = Running { program, needs, claims, database, databases, request, due: None };
+        script.programs.running.push(running);
+        transaction.begin_stage();
+    }
+
+    fn hash_among(&self, databases: &DatabaseMap, key: Key<'_>) -> KeyHash {
+        databases.stored_hash(KeyHash::of_key(key, &self.config.hash_secret))
+    }
+
+    /// Runs the program with this number as far as it stays here. Returns the core that it goes to, if it is
+    /// not done.
+    pub(super) fn run_program(
+        &mut self,
+        transaction: &mut Transaction,
+        number: usize,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<Option<u32>, Pause> {
+        while transaction.verdict == Verdict::Performed {
+            let running = &transaction.programs().running[number];
+            let Some(program) = &running.program else { break };
+            let core = running.due.map(|(core, _)| core).or_else(|| program.home());
+            if core.is_some_and(|core| core != self.config.core) {
+                return Ok(core);
+            }
+            if *budget == 0 {
+                return Err(Pause::Turn);
+            }
+            let spent = match running.due {
+                Some((_, told)) => self.perform_asked(transaction, number, told, now)?,
+                None => self.step_program(transaction, number, now),
+            };
+            *budget = budget.saturating_sub(spent);
+        }
+        Ok(None)
+    }
+
+    /// Lets a program say what it wants. Returns for how many requests that counts.
+    fn step_program(&mut self, transaction: &mut Transaction, number: usize, now: Instant) -> u32 {
+        let Transaction { script, parts, room, room_max, verdict, .. } = transaction;
+        let programs = &mut script.as_mut().expect("programs are legs").programs;
+        let context = ProgramContext {
+            now,
+            room: *room,
+            room_max: if programs.is_alone { *room_max } else { *room },
+            answer_bytes_max: self.config.shard.item_bytes_max as usize,
+            hash_seed: self.config.hash_seed,
+            core_count: self.config.core_count,
+        };
+        let running = &mut programs.running[number];
+        let program = running.program.as_mut().expect("it is not done");
+        match program.next(&context) {
+            ProgramStep::Worked(requests) => return requests.max(1),
+            ProgramStep::NeedsRoom(bytes) => *verdict = Verdict::NeedsRoom(bytes),
+            ProgramStep::Done(response) => {
+                let before = programs.answers.bytes();
+                programs.answers.push_answer(&response);
+                let bytes = programs.answers.bytes() - before;
+                (*room, running.program) = (room.saturating_sub(bytes), None);
+                running.request = Vec::new();
+                return 1 + quantum::of_input(bytes);
+            }
+            ProgramStep::Ask(Ask { key, database, mut operation, told }) => {
+                if let Some(ttl) = self.config.default_ttl {
+                    limit_deadline(&mut operation, Deadline::at(now.after(ttl)));
+                }
+                let database = database.unwrap_or(running.database);
+                let hash = self.hash_among(&running.databases, Key { database, bytes: key });
+                let request = Request { key, hash, operation };
+                let core = self.owner(&request);
+                let is_key = (1..=KEY_BYTES_MAX).contains(&key.len());
+                if is_key && parts.binary_search_by_key(&core, |part| part.core).is_ok() {
+                    running.request.resize(codec::encoded_request_bytes(&request), 0);
+                    codec::encode_request(&request, &mut running.request);
+                    running.due = Some((core, told));
+                } else {
+                    program.answered(&Response::Data(Data(UNDECLARED)));
+                }
+            }
+        }
+        1
+    }
+
+    /// Performs the request of a program, or a slice of it. Returns for how many requests that counts.
+    fn perform_asked(
+        &mut self,
+        transaction: &mut Transaction,
+        number: usize,
+        told: Told,
+        now: Instant,
+    ) -> Result<u32, Pause> {
+        let Transaction { script, unfinished, client, .. } = transaction;
+        let running = &mut script.as_mut().expect("programs are legs").programs.running[number];
+        let program = running.program.as_mut().expect("it has asked");
+        let request = super::decoded(&running.request, &self.transactions.databases);
+        if !self.transactions.locks.belongs_to(request.hash, *client) {
+            program.answered(&Response::Data(Data(UNDECLARED)));
+            running.due = None;
+            return Ok(1);
+        }
+        let (noted, work) = (self.shard.changes_noted(), self.shard.work());
+        let mut spent = 1 + quantum::of_input(running.request.len());
+        if let (Operation::Call(call), true) =
+            (request.operation, request.operation.is_on_collection())
+        {
+            spent += ARGUMENT_REQUESTS * call.arguments.count() as u32;
+            self.shard.lend_call(unfinished.take().unwrap_or_else(LongCall::sliced));
+        }
+        self.perform_alone(&request, now, |response| match response {
+            Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. } => {}
+            response => {
+                spent += quantum::of_input(codec::encoded_response_bytes(response));
+                program.answered(response);
+            }
+        });
+        self.shard.sign_changes(noted, client.number());
+        self.shard.tell_changes(noted, told);
+        *unfinished = self.shard.take_unfinished_call();
+        if unfinished.is_some() {
+            return Err(Pause::Turn);
+        }
+        running.due = None;
+        let traffic = &mut self.traffic;
+        *if client.core == self.config.core { &mut traffic.taken } else { &mut traffic.served } +=
+            1;
+        Ok(spent + quantum::WORK_WEIGHT * self.shard.work().wrapping_sub(work))
+    }
+}

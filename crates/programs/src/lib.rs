@@ -1,0 +1,85 @@
+//! Redis' commands on several collections, as [programs](ringlane_types::program).
+//!
+//! They use nothing but the commands on one key that clients have, so they know nothing of how collections lie in
+//! memory. What is large is read and stored in batches; only an answer, and what SORT puts in order, is held as a
+//! whole, within the room that the driver grants.
+//!
+//! Refused: bringing copies of all keys to one core, which takes as much memory again as they have.
+
+#![deny(missing_docs, unreachable_pub)]
+
+use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
+
+mod algebra;
+mod asker;
+mod counting;
+mod lookups;
+mod members;
+mod moving;
+mod options;
+mod places;
+mod ranges;
+mod reader;
+mod running;
+mod selection;
+mod sort;
+mod target;
+
+use asker::{Step, Work};
+
+/// Most room for work that a program asks for among other commands. It is enough for any that stores, and for any
+/// answer of a usual length.
+const WORK_BYTES_MAX: usize = 2 << 20;
+
+/// The program for a command. Arguments that make no sense are its answer.
+pub fn start(call: ProgramCall<'_>) -> Box<dyn Program> {
+    Box::new(running::Running::new(call, begin))
+}
+
+/// What must be known of that program before it runs.
+pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
+    use ProgramKind::*;
+    /// An element of one byte in a table, and in an answer with its score.
+    const HELD_TIMES: usize = 128;
+    const ANSWERED_TIMES: usize = 16;
+    let has_patterns = call.patterns().next().is_some();
+    let answer_times = match call.kind {
+        LMove | RPopLPush => 1,
+        SInterCard | ZInterCard | PfCount => 0,
+        _ if call.target().is_some() => 0,
+        Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
+        _ => ANSWERED_TIMES,
+    };
+    // What gets a score grows by that; what patterns bring is not known.
+    let gain = match call.kind {
+        _ if has_patterns => usize::MAX,
+        ZInterStore | ZUnionStore | ZDiffStore => 9,
+        _ => 1,
+    };
+    let place = |target: &[u8]| call.keys().position(|key| std::ptr::eq(key, target));
+    ProgramNeeds {
+        reach: call.reach(),
+        writes: call.writes(),
+        own_bytes: call.arguments.0.len(),
+        room_min: 0,
+        answer_times,
+        work_times: if call.kind.takes() { 0 } else { HELD_TIMES },
+        work_bytes_max: WORK_BYTES_MAX,
+        target: call.target().and_then(place).map(|at| (at, gain)),
+    }
+}
+
+/// Reads the arguments of a command.
+fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
+    use ProgramKind::*;
+    Ok(match call.kind {
+        LMove | RPopLPush => Box::new(moving::ListMove::new(call)?),
+        SMove => Box::new(moving::SetMove::new(call)?),
+        LMPop | ZMPop => Box::new(moving::FirstPop::new(call)?),
+        ZRangeStore => Box::new(ranges::RangeStore::new(call)?),
+        Sort | SortRo => Box::new(sort::Sort::new(call)?),
+        PfCount | PfMerge => Box::new(counting::Merge::new(call)),
+        GeoSearchStore | GeoRadius | GeoRadiusByMember => Box::new(places::SearchStore::new(call)?),
+        _ => Box::new(algebra::Algebra::new(call)?),
+    })
+}

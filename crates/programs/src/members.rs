@@ -1,0 +1,136 @@
+//! The members of a result while it is made, and the answer that they become.
+//!
+//! They are kept in trees, which grow without pauses and need no secret for a hash.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::mem;
+
+use crate::asker::{Asker, BATCH, BATCH_BYTES, Step, Stop};
+use crate::reader::Element;
+use ringlane_collections::{score_order, written_score};
+use ringlane_types::data::DataWriter;
+
+/// What a member takes in a tree beside its bytes.
+const MEMBER_BYTES: usize = 80;
+/// The least that it takes in an answer.
+const ANSWERED_BYTES: usize = 6;
+
+/// How the scores of one member in several sets become one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+impl Aggregate {
+    pub(crate) fn of(self, first: f64, second: f64) -> f64 {
+        match self {
+            Self::Sum => or_zero(first + second),
+            Self::Min if second < first => second,
+            Self::Max if second > first => second,
+            Self::Min | Self::Max => first,
+        }
+    }
+}
+
+/// Redis' convention for infinities that cancel out, or that weigh nothing.
+pub(crate) fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+/// What is answered of the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shown {
+    Set,
+    Ranked,
+    RankedWithScores,
+}
+
+/// Members with their scores.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    by_name: BTreeMap<Vec<u8>, f64>,
+    /// Those that are on their way into an answer.
+    by_score: BTreeMap<(u64, Vec<u8>), f64>,
+    /// Bytes of their names.
+    name_bytes: usize,
+    answer: Vec<u8>,
+}
+
+impl Members {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count() == 0
+    }
+
+    fn count(&self) -> usize {
+        self.by_name.len() + self.by_score.len()
+    }
+
+    /// Bytes that they take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.name_bytes + MEMBER_BYTES * self.count()
+    }
+
+    /// Stops if they cannot become an answer.
+    pub(crate) fn check_room(&self, asker: &Asker) -> Step {
+        let answered = self.name_bytes + ANSWERED_BYTES * self.count();
+        asker.hold_answer(answered, self.bytes() - self.name_bytes)
+    }
+
+    pub(crate) fn add(&mut self, Element { name, score }: Element, aggregate: Aggregate) {
+        match self.by_name.entry(name) {
+            Entry::Occupied(mut known) => *known.get_mut() = aggregate.of(*known.get(), score),
+            Entry::Vacant(new) => {
+                self.name_bytes += new.key().len();
+                new.insert(score);
+            }
+        }
+    }
+
+    /// Takes a batch of them; those that are ranked only when there are no others.
+    pub(crate) fn take(&mut self) -> Vec<Element> {
+        let (mut batch, before) = (Vec::new(), self.name_bytes);
+        let are_ranked = self.by_name.is_empty();
+        while batch.len() < BATCH && before - self.name_bytes < BATCH_BYTES {
+            let next = match are_ranked {
+                true => self.by_score.pop_first().map(|((_, name), score)| (name, score)),
+                false => self.by_name.pop_first(),
+            };
+            let Some((name, score)) = next else { break };
+            self.name_bytes -= name.len();
+            batch.push(Element { name, score });
+        }
+        batch
+    }
+
+    /// Does a step towards the answer, with which it stops.
+    pub(crate) fn answer(&mut self, asker: &mut Asker, shown: Shown) -> Step {
+        if self.answer.is_empty() {
+            let count = self.count();
+            match shown {
+                Shown::Set => DataWriter(&mut self.answer).set(count),
+                _ => DataWriter(&mut self.answer).list(count),
+            }
+        }
+        let are_ranked = shown != Shown::Set && !self.by_name.is_empty();
+        let batch = self.take();
+        asker.work += batch.len();
+        let mut answer = DataWriter(&mut self.answer);
+        for Element { name, score } in batch {
+            if are_ranked {
+                self.name_bytes += name.len();
+                self.by_score.insert((score_order(score), name), score);
+            } else if shown == Shown::RankedWithScores {
+                answer.list(2);
+                answer.bytes(&name);
+                answer.double(&written_score(score));
+            } else {
+                answer.bytes(&name);
+            }
+        }
+        asker.hold_answer(self.answer.len(), self.bytes())?;
+        if self.is_empty() { Err(Stop::Answer(mem::take(&mut self.answer))) } else { Ok(()) }
+    }
+}

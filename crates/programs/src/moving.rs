@@ -1,0 +1,155 @@
+//! Commands that take elements: LMOVE, RPOPLPUSH, SMOVE, LMPOP, ZMPOP.
+//!
+//! What is moved is added before it is removed. So a target of another type, or one without memory, loses nothing.
+
+use crate::asker::{Asker, MALFORMED, Step, Stop, Work};
+use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, word};
+use ringlane_types::call::Function;
+use ringlane_types::data::{Data, DataItem};
+use ringlane_types::program::{ProgramCall, ProgramKind};
+
+/// LMOVE, RPOPLPUSH.
+#[derive(Debug)]
+pub(crate) struct ListMove {
+    source: Vec<u8>,
+    target: Vec<u8>,
+    from_left: bool,
+    to_left: bool,
+    element: Option<Vec<u8>>,
+    is_added: bool,
+}
+
+impl ListMove {
+    pub(crate) fn new(ProgramCall { kind, mut arguments }: ProgramCall<'_>) -> Step<Self> {
+        let (source, target) = (word(&mut arguments)?.to_vec(), word(&mut arguments)?.to_vec());
+        let mut is_left = || choice(&mut arguments, &[("LEFT", true), ("RIGHT", false)]);
+        let (from_left, to_left) = match kind {
+            ProgramKind::RPopLPush => (false, true),
+            _ => (is_left()?, is_left()?),
+        };
+        Ok(Self { source, target, from_left, to_left, element: None, is_added: false })
+    }
+}
+
+impl Work for ListMove {
+    fn step(&mut self, asker: &mut Asker) -> Step {
+        let Some(element) = &self.element else {
+            let index: &[u8] = if self.from_left { b"0" } else { b"-1" };
+            let found = asker.call(&self.source, Function::LIndex, &[index])?.data()?;
+            let Some(DataItem::Bytes(element)) = Data(&found).next() else {
+                return Err(Stop::Answer(found));
+            };
+            self.element = Some(element.to_vec());
+            return Ok(());
+        };
+        asker.has_changed = true;
+        if !self.is_added {
+            let push = if self.to_left { Function::LPush } else { Function::RPush };
+            asker.call(&self.target, push, &[element])?.count()?;
+            self.is_added = true;
+        }
+        let pop = if self.from_left { Function::LPop } else { Function::RPop };
+        asker.call(&self.source, pop, &[])?;
+        Err(Stop::answer(|answer| answer.bytes(element)))
+    }
+}
+
+/// SMOVE.
+#[derive(Debug)]
+pub(crate) struct SetMove {
+    source: Vec<u8>,
+    target: Vec<u8>,
+    member: Vec<u8>,
+    due: SetMoveStep,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum SetMoveStep {
+    Look,
+    /// Nothing moves, but the type of the target matters if there is a source.
+    CountSource,
+    CountTarget,
+    Add,
+    Remove,
+}
+
+impl SetMove {
+    pub(crate) fn new(ProgramCall { mut arguments, .. }: ProgramCall<'_>) -> Step<Self> {
+        let mut next = || word(&mut arguments).map(<[u8]>::to_vec);
+        Ok(Self { source: next()?, target: next()?, member: next()?, due: SetMoveStep::Look })
+    }
+}
+
+impl Work for SetMove {
+    fn step(&mut self, asker: &mut Asker) -> Step {
+        use {Function::*, SetMoveStep::*};
+        let Self { source, target, member, due } = self;
+        *due = match due {
+            Look => match asker.call(source, SIsMember, &[member])?.count()? {
+                count if source == target => return Err(Stop::count(count)),
+                0 => CountSource,
+                _ => Add,
+            },
+            CountSource => match asker.call(source, SCard, &[])?.count()? {
+                0 => return Err(Stop::count(0)),
+                _ => CountTarget,
+            },
+            CountTarget => return asker.call(target, SCard, &[])?.count().and(Err(Stop::count(0))),
+            Add => {
+                asker.has_changed = true;
+                asker.call(target, SAdd, &[member])?.count()?;
+                Remove
+            }
+            Remove => return asker.call(source, SRem, &[member]).and(Err(Stop::count(1))),
+        };
+        Ok(())
+    }
+}
+
+/// LMPOP, ZMPOP.
+#[derive(Debug)]
+pub(crate) struct FirstPop {
+    /// Those that are still to be tried, the next one last.
+    keys: Vec<Vec<u8>>,
+    pop: Function,
+    count: usize,
+}
+
+impl FirstPop {
+    pub(crate) fn new(ProgramCall { kind, mut arguments }: ProgramCall<'_>) -> Step<Self> {
+        let key_count = at_least(&mut arguments, 1, NO_KEYS)?;
+        let mut keys = keys(&mut arguments, key_count).ok_or(SYNTAX)?;
+        keys.reverse();
+        let ends = match kind {
+            ProgramKind::LMPop => [("LEFT", Function::LPop), ("RIGHT", Function::RPop)],
+            _ => [("MIN", Function::ZPopMin), ("MAX", Function::ZPopMax)],
+        };
+        let pop = choice(&mut arguments, &ends)?;
+        let count = match arguments.next() {
+            None => 1,
+            Some(option) if is(option, "COUNT") => {
+                at_least(&mut arguments, 1, Stop::refused("ERR count should be greater than 0"))?
+            }
+            Some(_) => return Err(SYNTAX),
+        };
+        arguments.next().map_or(Ok(Self { keys, pop, count }), |_| Err(SYNTAX))
+    }
+}
+
+impl Work for FirstPop {
+    fn step(&mut self, asker: &mut Asker) -> Step {
+        let key = self.keys.last().ok_or_else(|| Stop::answer(|answer| answer.null()))?;
+        let taken = asker.call_with(key, self.pop, |words| _ = words.number(self.count))?.data()?;
+        match Data(&taken).next().ok_or(MALFORMED)? {
+            DataItem::List(1..) => Err(Stop::answer(|answer| {
+                answer.list(2);
+                answer.bytes(key);
+                answer.0.extend_from_slice(&taken);
+            })),
+            _ => {
+                self.keys.pop();
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The elements of a collection, a batch at a time.
+
+use std::ops::Range;
+
+use crate::asker::{Asker, BATCH, BATCH_BYTES, MALFORMED, Reply, Step, Stop};
+use ringlane_collections::read_score;
+use ringlane_types::ValueType;
+use ringlane_types::call::Function;
+use ringlane_types::data::{Data, DataItem};
+use ringlane_types::program::Told;
+use ringlane_types::request::Allowance;
+
+/// An element of a list, or a member of a set, whose score is 1, or of a sorted set.
+#[derive(Clone, Debug)]
+pub(crate) struct Element {
+    pub(crate) name: Vec<u8>,
+    pub(crate) score: f64,
+}
+
+/// The function that counts the elements of a collection.
+pub(crate) fn counter(value_type: ValueType) -> Function {
+    match value_type {
+        ValueType::List => Function::LLen,
+        ValueType::Set => Function::SCard,
+        _ => Function::ZCard,
+    }
+}
+
+/// Finds the type and the number of elements of a key that may have any of several types.
+#[derive(Debug, Default)]
+pub(crate) struct Measuring {
+    tried: usize,
+}
+
+impl Measuring {
+    /// A missing key has the first of the `types`. Afterwards it is ready for another key.
+    pub(crate) fn measure(
+        &mut self,
+        asker: &mut Asker,
+        key: &[u8],
+        types: &[ValueType],
+    ) -> Step<(ValueType, usize)> {
+        loop {
+            let value_type = types[self.tried];
+            match asker.call(key, counter(value_type), &[])? {
+                Reply::WrongType if self.tried + 1 < types.len() => self.tried += 1,
+                reply => {
+                    self.tried = 0;
+                    return Ok((value_type, reply.count()?));
+                }
+            }
+        }
+    }
+}
+
+/// Reads a collection that nobody changes.
+#[derive(Debug, Default)]
+pub(crate) struct Reader {
+    key: Vec<u8>,
+    left: Left,
+    /// Elements that it asks for at a time: fewer if they are long.
+    width: usize,
+    is_reversed: bool,
+}
+
+/// What is still to be read.
+#[derive(Debug, Default)]
+enum Left {
+    #[default]
+    Nothing,
+    Indexes(Range<usize>),
+    Ranks(Range<usize>),
+    /// Of a set: where its scan goes on.
+    Cursor(Vec<u8>),
+}
+
+impl Reader {
+    /// One for the elements at these positions. Of a set it reads all.
+    pub(crate) fn new(key: &[u8], value_type: ValueType, range: Range<usize>) -> Self {
+        let left = match value_type {
+            _ if range.is_empty() => Left::Nothing,
+            ValueType::List => Left::Indexes(range),
+            ValueType::Set => Left::Cursor(b"0".to_vec()),
+            _ => Left::Ranks(range),
+        };
+        Self { key: key.to_vec(), left, width: BATCH, is_reversed: false }
+    }
+
+    /// The same from the last to the first, if it `is_reversed`.
+    pub(crate) fn reversed(self, is_reversed: bool) -> Self {
+        Self { is_reversed, ..self }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        matches!(self.left, Left::Nothing)
+    }
+
+    /// The next elements, which may be none although more follow.
+    pub(crate) fn read(&mut self, asker: &mut Asker) -> Step<Vec<Element>> {
+        let (function, range) = match &mut self.left {
+            Left::Nothing => return Ok(Vec::new()),
+            Left::Cursor(_) => return self.scan(asker),
+            Left::Indexes(range) => (Function::LRange, range),
+            Left::Ranks(range) => (Function::ZRange, range),
+        };
+        let count = self.width.min(range.len());
+        let first = if self.is_reversed { range.end - count } else { range.start };
+        let allowance = match count {
+            1 => asker.allowance(),
+            _ => Allowance::of(BATCH_BYTES.min(asker.context.room / 2)),
+        };
+        let reply = asker.call_within(&self.key, (function, allowance), Told::AsUsual, |words| {
+            words.number(first).number(first + count - 1);
+            if function == Function::ZRange {
+                words.push("WITHSCORES");
+            }
+        });
+        // An answer above the longest item is an error. Any other failure comes again for one element.
+        if count > 1 && matches!(reply, Ok(Reply::OverAllowance) | Err(Stop::Failed(_))) {
+            self.width = count.div_ceil(4);
+            return Ok(Vec::new());
+        }
+        let data = reply?.data()?;
+        let mut batch = elements(&mut Data(&data), usize::MAX)?;
+        if batch.len() != count {
+            return Err(Stop::Anew);
+        }
+        if data.len() < BATCH_BYTES.min(asker.context.room / 2) / 4 {
+            self.width = BATCH.min(2 * self.width);
+        }
+        if self.is_reversed {
+            batch.reverse();
+            range.end -= count;
+        } else {
+            range.start += count;
+        }
+        if range.start == range.end {
+            self.left = Left::Nothing;
+        }
+        asker.work += count / 2;
+        Ok(batch)
+    }
+
+    fn scan(&mut self, asker: &mut Asker) -> Step<Vec<Element>> {
+        let Left::Cursor(cursor) = &self.left else { unreachable!("it reads a set") };
+        let reply = asker.call_with(&self.key, Function::SScan, |words| {
+            words.push(cursor).push("COUNT").number(BATCH / 2);
+        });
+        let data = reply?.data()?;
+        let mut items = Data(&data);
+        self.left = match items.nth(1) {
+            Some(DataItem::Bytes(b"0")) => Left::Nothing,
+            Some(DataItem::Bytes(cursor)) => Left::Cursor(cursor.to_vec()),
+            _ => return Err(MALFORMED),
+        };
+        let batch = elements(&mut items, usize::MAX)?;
+        asker.work += batch.len() / 2;
+        Ok(batch)
+    }
+}
+
+/// The next elements of an answer, each perhaps with its score: at most `count`.
+pub(crate) fn elements(items: &mut Data<'_>, count: usize) -> Step<Vec<Element>> {
+    let mut elements: Vec<Element> = Vec::new();
+    while let Some(item) = { *items }.next() {
+        match item {
+            DataItem::Bytes(_) if elements.len() == count => break,
+            DataItem::Bytes(name) => elements.push(Element { name: name.to_vec(), score: 1.0 }),
+            DataItem::Double(text) => {
+                elements.last_mut().ok_or(MALFORMED)?.score = read_score(text).ok_or(MALFORMED)?;
+            }
+            _ => {}
+        }
+        items.next();
+    }
+    Ok(elements)
+}
+
+/// The scores that a set or a sorted set has for these elements.
+pub(crate) fn scores(
+    asker: &mut Asker,
+    (key, value_type): (&[u8], ValueType),
+    batch: &[Element],
+) -> Step<Vec<Option<f64>>> {
+    let function =
+        if value_type == ValueType::Set { Function::SMIsMember } else { Function::ZMScore };
+    let reply = asker.call_with(key, function, |words| {
+        batch.iter().for_each(|element| _ = words.push(&element.name));
+    });
+    let score = |item| match item {
+        DataItem::Integer(1) => Some(1.0),
+        DataItem::Double(text) => read_score(text),
+        _ => None,
+    };
+    let scores: Vec<_> = Data(&reply?.data()?).skip(1).map(score).collect();
+    if scores.len() == batch.len() { Ok(scores) } else { Err(MALFORMED) }
+}

@@ -1,0 +1,124 @@
+//! What all commands have in common: how they begin, begin anew, and end.
+
+use std::mem;
+
+use crate::asker::{Asker, BATCH, Step, Stop, Work};
+use ringlane_types::call::Arguments;
+use ringlane_types::codec;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::program::{
+    Program, ProgramCall, ProgramContext, ProgramKind, ProgramStep, Told,
+};
+use ringlane_types::request::Response;
+
+/// How many times as much room it asks for when it has too little.
+const GROWTH: usize = 16;
+/// Work, in requests, from which on the driver hears of it.
+const TOLD_WORK: usize = 32;
+/// How often it begins anew before it gives up on keys that keep vanishing.
+const BEGINNINGS_MAX: u32 = 16;
+const VANISHING: Stop = Stop::refused("TRYAGAIN keys have vanished whenever they were read");
+
+/// Reads the arguments of a command.
+type Begin = fn(ProgramCall<'_>) -> Step<Box<dyn Work>>;
+
+/// A command at work.
+#[derive(Debug)]
+pub(crate) struct Running {
+    kind: ProgramKind,
+    arguments: Vec<u8>,
+    begin: Begin,
+    beginnings: u32,
+    work: Option<Box<dyn Work>>,
+    asker: Option<Asker>,
+    /// Why its work has stopped.
+    end: Option<Stop>,
+}
+
+impl Running {
+    pub(crate) fn new(call: ProgramCall<'_>, begin: Begin) -> Self {
+        let (kind, arguments) = (call.kind, call.arguments.0.to_vec());
+        Self { kind, arguments, begin, beginnings: 0, work: None, asker: None, end: None }
+    }
+
+    /// Does a step of its work, or of what is left to do behind that. False once there is none.
+    fn step(&mut self) -> Step<bool> {
+        let asker = self.asker.as_mut().expect("it has been given a context");
+        asker.work += 1;
+        let outcome = match (&self.end, &mut self.work) {
+            (None, Some(work)) => work.step(asker),
+            (None, None) => {
+                let call = ProgramCall { kind: self.kind, arguments: Arguments(&self.arguments) };
+                asker.work += call.arguments.count() / 4;
+                (self.begin)(call).map(|work| self.work = Some(work))
+            }
+            (Some(_), Some(work)) => {
+                match work.shed() {
+                    true => asker.work += BATCH / 4,
+                    false => self.work = None,
+                }
+                Ok(())
+            }
+            (Some(_), None) => {
+                let Some(key) = asker.unfinished.last().cloned() else { return Ok(false) };
+                if let Err(Stop::Asked) = asker.delete(&key, Told::Not) {
+                    return Err(Stop::Asked);
+                }
+                asker.unfinished.pop();
+                Ok(())
+            }
+        };
+        match outcome {
+            Err(Stop::Asked) => return Err(Stop::Asked),
+            Err(Stop::NeedsRoom) if !asker.may_grow() => {
+                self.end = asker.hold(usize::MAX).err();
+            }
+            Err(Stop::Anew) if self.beginnings == BEGINNINGS_MAX => self.end = Some(VANISHING),
+            Err(stop) => self.end = Some(stop),
+            Ok(()) => {}
+        }
+        Ok(true)
+    }
+
+    fn asker(&mut self) -> &mut Asker {
+        self.asker.as_mut().expect("it has been given a context")
+    }
+}
+
+impl Program for Running {
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        self.asker.get_or_insert_with(|| Asker::new(*context)).context = *context;
+        loop {
+            if self.asker().work >= TOLD_WORK {
+                return ProgramStep::Worked(mem::take(&mut self.asker().work) as u32);
+            }
+            match self.step() {
+                Err(_) => return ProgramStep::Ask(self.asker().request()),
+                Ok(true) => continue,
+                Ok(false) => {}
+            }
+            match self.end.take().expect("its work has stopped") {
+                Stop::Anew => self.beginnings += 1,
+                Stop::NeedsRoom => {
+                    let room = context.room.max(1).saturating_mul(GROWTH);
+                    return ProgramStep::NeedsRoom(room.min(context.room_max));
+                }
+                Stop::Refused(error) => {
+                    self.end =
+                        Some(Stop::answer(|answer: &mut DataWriter<'_>| answer.error(&error)));
+                }
+                end => {
+                    return ProgramStep::Done(match self.end.insert(end) {
+                        Stop::Answer(answer) => Response::Data(Data(answer)),
+                        Stop::Failed(it) => codec::decode_response(it).expect("it was encoded"),
+                        other => unreachable!("{other:?} is no end"),
+                    });
+                }
+            }
+        }
+    }
+
+    fn answered(&mut self, response: &Response<'_>) {
+        self.asker().take(response);
+    }
+}

@@ -1,0 +1,108 @@
+//! Sorting within a bound of memory: each pass over the elements keeps as many of the next ones as there is room for.
+//!
+//! Mostly one pass does. A tree sorts them as they come, so no step takes long. Refused: merging sorted runs, which
+//! needs a place for all of them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use crate::asker::{Asker, Step};
+
+/// What an entry takes in the tree beside its bytes.
+const ENTRY_BYTES: usize = 128;
+
+/// What an element is sorted by, before its own bytes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Weight {
+    None,
+    /// In the order of scores.
+    Number(u64),
+    Text(Vec<u8>),
+}
+
+/// A weight, its element, and where that was found: no two are equal.
+type Weighed = (Weight, Vec<u8>, usize);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Entry {
+    Ascending(Weighed),
+    Descending(Reverse<Weighed>),
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        let (Self::Ascending((weight, element, _))
+        | Self::Descending(Reverse((weight, element, _)))) = self;
+        ENTRY_BYTES + element.len() + if let Weight::Text(text) = weight { text.len() } else { 0 }
+    }
+}
+
+/// The next elements in order.
+#[derive(Debug, Default)]
+pub(crate) struct Selection {
+    pub(crate) is_descending: bool,
+    entries: BTreeSet<Entry>,
+    bytes: usize,
+    /// How many this pass keeps at most, and how many it has been offered.
+    wanted: usize,
+    pub(crate) offered: usize,
+    /// The last one that earlier passes have taken.
+    taken: Option<Entry>,
+    /// The first one that this pass has left to later ones.
+    left: Option<Entry>,
+}
+
+impl Selection {
+    /// Begins a pass for at most this many further elements.
+    pub(crate) fn begin_pass(&mut self, wanted: usize) {
+        (self.wanted, self.offered, self.left) = (wanted, 0, None);
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether the last pass has left any to later ones.
+    pub(crate) fn has_left_any(&self) -> bool {
+        self.left.is_some()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Looks at the next element of a pass.
+    pub(crate) fn offer(&mut self, asker: &mut Asker, weight: Weight, element: Vec<u8>) -> Step {
+        let entry = match self.is_descending {
+            true => Entry::Descending(Reverse((weight, element, self.offered))),
+            false => Entry::Ascending((weight, element, self.offered)),
+        };
+        self.offered += 1;
+        if self.taken.as_ref().is_some_and(|taken| entry <= *taken)
+            || self.left.as_ref().is_some_and(|left| entry >= *left)
+        {
+            return Ok(());
+        }
+        asker.work += 2;
+        self.bytes += entry.bytes();
+        self.entries.insert(entry);
+        // The other half is for the answer.
+        while self.count() > self.wanted || self.count() > 1 && !asker.fits(2 * self.bytes)? {
+            self.left = self.entries.pop_last();
+            self.bytes -= self.left.as_ref().map_or(0, Entry::bytes);
+        }
+        Ok(())
+    }
+
+    /// Takes the next element, if the pass has kept one.
+    pub(crate) fn take(&mut self) -> Option<Vec<u8>> {
+        let entry = self.entries.pop_first()?;
+        self.bytes -= entry.bytes();
+        if self.entries.is_empty() {
+            self.taken = Some(entry.clone());
+        }
+        let (Entry::Ascending((_, element, _)) | Entry::Descending(Reverse((_, element, _)))) =
+            entry;
+        Some(element)
+    }
+}

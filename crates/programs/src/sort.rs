@@ -1,0 +1,251 @@
+//! SORT and SORT_RO.
+//!
+//! Which keys their patterns make is known only when the elements are. So all keys that these could be are locked
+//! beforehand: see [`ProgramCall::reach`]. Refused: locking them as they turn up, which can deadlock.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::ops::Range;
+
+use crate::asker::{Asker, BATCH, Step, Stop, Work};
+use crate::lookups::{Lookups, Pattern};
+use crate::options::{SYNTAX, is, number, word};
+use crate::reader::{Element, Measuring, Reader};
+use crate::selection::{Selection, Weight};
+use crate::target::Target;
+use ringlane_collections::{read_score, score_order};
+use ringlane_types::ValueType::{self, List, Set, SortedSet};
+use ringlane_types::data::DataWriter;
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::{ProgramCall, ProgramKind};
+
+const NO_NUMBER: Stop = Stop::refused("ERR One or more scores can't be converted into double");
+/// The least that a value takes in an answer.
+const ANSWERED_BYTES: usize = 3;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Due {
+    #[default]
+    Measure,
+    /// A pass over all elements.
+    Weigh,
+    /// What is wanted of the next elements in order is looked up,
+    Fetch,
+    /// and added to the result.
+    Deliver,
+    Finish,
+}
+
+/// SORT, SORT_RO.
+#[derive(Debug, Default)]
+pub(crate) struct Sort {
+    key: Vec<u8>,
+    by: Option<Pattern>,
+    gets: Vec<Pattern>,
+    is_alphabetic: bool,
+    /// The elements stay in the order that they have.
+    keeps_order: bool,
+    limit: Option<(i64, i64)>,
+    target: Option<Target>,
+    due: Due,
+    measuring: Measuring,
+    /// The type of the key and the number of its elements.
+    measure: Option<(ValueType, usize)>,
+    reader: Reader,
+    /// Elements that were read. The weights of the first ones may be among the lookups.
+    read: VecDeque<Vec<u8>>,
+    lookups: Lookups,
+    selection: Selection,
+    /// The places in order that are wanted, and the one that is next.
+    places: Range<usize>,
+    place: usize,
+    /// The element whose values are being looked up, and how many of them are.
+    row: Option<(Vec<u8>, usize)>,
+    values: Vec<Element>,
+    answer: Vec<u8>,
+}
+
+impl Sort {
+    pub(crate) fn new(call: ProgramCall<'_>) -> Step<Self> {
+        let mut arguments = call.arguments;
+        let mut sort = Self { key: word(&mut arguments)?.to_vec(), ..Self::default() };
+        sort.target = Target::of(call, List, KeyEvent::SortStore);
+        while let Some(option) = arguments.next() {
+            if is(option, "ASC") || is(option, "DESC") {
+                sort.selection.is_descending = is(option, "DESC");
+            } else if is(option, "ALPHA") {
+                sort.is_alphabetic = true;
+            } else if is(option, "LIMIT") {
+                sort.limit = Some((number(&mut arguments)?, number(&mut arguments)?));
+            } else if is(option, "BY") {
+                let by = Pattern::new(word(&mut arguments)?);
+                sort.keeps_order |= !matches!(by, Pattern::Key { .. });
+                sort.by = Some(by);
+            } else if is(option, "GET") {
+                sort.gets.push(Pattern::new(word(&mut arguments)?));
+            } else if is(option, "STORE") && call.kind == ProgramKind::Sort {
+                word(&mut arguments)?;
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        if sort.gets.is_empty() {
+            sort.gets.push(Pattern::Itself);
+        }
+        Ok(sort)
+    }
+
+    fn measure(&mut self, asker: &mut Asker) -> Step<Due> {
+        let (value_type, count) =
+            self.measuring.measure(asker, &self.key, &[List, Set, SortedSet])?;
+        self.measure = Some((value_type, count));
+        let (offset, most) = self.limit.unwrap_or((0, -1));
+        let start = (offset.max(0) as usize).min(count);
+        let wanted = usize::try_from(most).unwrap_or(usize::MAX).min(count - start);
+        self.places = start..start + wanted;
+        if self.target.is_none() {
+            let values = wanted.saturating_mul(self.gets.len());
+            asker.hold_answer(values.saturating_mul(ANSWERED_BYTES), 0)?;
+            DataWriter(&mut self.answer).list(values);
+        }
+        if self.keeps_order && value_type == Set {
+            // It has no order, and what is stored must not depend on the seed of a hash.
+            (self.keeps_order, self.is_alphabetic, self.by) = (false, true, None);
+        }
+        if !self.keeps_order {
+            return Ok(self.begin_pass());
+        }
+        let is_reversed = self.selection.is_descending;
+        let range =
+            if is_reversed { count - start - wanted..count - start } else { self.places.clone() };
+        self.reader = Reader::new(&self.key, value_type, range).reversed(is_reversed);
+        self.place = start;
+        Ok(Due::Fetch)
+    }
+
+    fn begin_pass(&mut self) -> Due {
+        let (value_type, count) = self.measure.expect("that comes first");
+        self.reader = Reader::new(&self.key, value_type, 0..count);
+        self.selection.begin_pass(self.places.end - self.place);
+        Due::Weigh
+    }
+
+    fn read_on(&mut self, asker: &mut Asker) -> Step {
+        self.read = self.reader.read(asker)?.into_iter().map(|element| element.name).collect();
+        Ok(())
+    }
+
+    fn weigh(&mut self, asker: &mut Asker) -> Step<Due> {
+        if self.read.is_empty() {
+            if !self.reader.is_done() {
+                return self.read_on(asker).map(|()| Due::Weigh);
+            }
+            let is_whole = self.measure.is_some_and(|(_, count)| count == self.selection.offered);
+            return if is_whole { Ok(Due::Fetch) } else { Err(Stop::Anew) };
+        }
+        if self.lookups.is_empty() {
+            for element in &self.read {
+                if self.lookups.is_full() {
+                    break;
+                }
+                self.lookups.push(asker, self.by.as_ref().unwrap_or(&Pattern::Itself), element);
+            }
+        }
+        for value in self.lookups.take(asker)? {
+            let weight = match value {
+                _ if self.is_alphabetic && self.by.is_none() => Weight::None,
+                value if self.is_alphabetic => value.map_or(Weight::None, Weight::Text),
+                value => Weight::Number(score_order(value.map_or(Ok(0.0), |it| numeric(&it))?)),
+            };
+            let element = self.read.pop_front().expect("one for each value");
+            self.selection.offer(asker, weight, element)?;
+        }
+        Ok(Due::Weigh)
+    }
+
+    /// Adds to the lookups what is wanted of the next elements that are at hand.
+    fn want_values(&mut self, asker: &mut Asker) {
+        let mut skipped = 0;
+        while !self.lookups.is_full() && skipped < BATCH {
+            if let Some((element, done)) = &mut self.row {
+                self.lookups.push(asker, &self.gets[*done], element);
+                *done += 1;
+                self.row.take_if(|(_, done)| *done == self.gets.len());
+                continue;
+            }
+            let Some(element) = self.read.pop_front().or_else(|| self.selection.take()) else {
+                break;
+            };
+            match self.places.contains(&self.place) {
+                true => self.row = Some((element, 0)),
+                false => skipped += 1,
+            }
+            self.place += 1;
+            asker.work += 1;
+        }
+    }
+
+    fn fetch(&mut self, asker: &mut Asker) -> Step<Due> {
+        if self.lookups.is_empty() {
+            if self.row.is_some() || !self.read.is_empty() || self.selection.count() > 0 {
+                self.want_values(asker);
+            } else if self.place >= self.places.end {
+                return Ok(Due::Finish);
+            } else if self.keeps_order {
+                self.read_on(asker)?;
+            } else if self.selection.has_left_any() {
+                return Ok(self.begin_pass());
+            } else {
+                return Err(Stop::Anew);
+            }
+            return Ok(Due::Fetch);
+        }
+        let values = self.lookups.take(asker)?.into_iter();
+        if self.target.is_some() {
+            self.values =
+                values.map(|it| Element { name: it.unwrap_or_default(), score: 0.0 }).collect();
+            return Ok(Due::Deliver);
+        }
+        let mut answer = DataWriter(&mut self.answer);
+        for value in values {
+            match value {
+                Some(value) => answer.bytes(&value),
+                None => answer.null(),
+            }
+        }
+        asker.hold_answer(self.answer.len(), self.selection.bytes()).map(|()| Due::Fetch)
+    }
+
+    fn deliver(&mut self, asker: &mut Asker) -> Step<Due> {
+        let at_hand = self.place + self.read.len() + self.selection.count();
+        let is_wanted = !self.lookups.is_empty() || self.row.is_some() || self.place < at_hand;
+        let looks_up = is_wanted && self.gets.iter().any(|it| matches!(it, Pattern::Key { .. }));
+        let target = self.target.as_mut().expect("only these are delivered");
+        target.add(asker, &self.values, at_hand >= self.places.end && !looks_up)?;
+        self.values.clear();
+        Ok(Due::Fetch)
+    }
+}
+
+/// The number that a value is to SORT: blanks may come first.
+fn numeric(text: &[u8]) -> Step<f64> {
+    read_score(text.trim_ascii_start()).ok_or(NO_NUMBER)
+}
+
+impl Work for Sort {
+    fn step(&mut self, asker: &mut Asker) -> Step {
+        self.due = match (self.due, &mut self.target) {
+            (Due::Measure, _) => self.measure(asker)?,
+            (Due::Weigh, _) => self.weigh(asker)?,
+            (Due::Fetch, _) => self.fetch(asker)?,
+            (Due::Deliver, _) => self.deliver(asker)?,
+            (Due::Finish, Some(target)) => target.finish(asker).map(|()| Due::Finish)?,
+            (Due::Finish, None) => return Err(Stop::Answer(mem::take(&mut self.answer))),
+        };
+        Ok(())
+    }
+
+    fn shed(&mut self) -> bool {
+        (0..BATCH).filter_map(|_| self.selection.take()).count() > 0
+    }
+}

@@ -1,0 +1,154 @@
+//! The key that gets a result, a batch at a time.
+//!
+//! Its old value goes when the first batch comes. If it is still being read then, the batches wait under a
+//! [staging key](ProgramCall::staging), in the memory of items, and are copied at the end. A result that does not
+//! get there whole is removed.
+
+use std::mem;
+
+use crate::asker::{Asker, Step, Stop};
+use crate::reader::{self, Element, Reader, counter};
+use ringlane_collections::written_score;
+use ringlane_types::ValueType;
+use ringlane_types::call::Function;
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::{ProgramCall, Told};
+use ringlane_types::request::{Allowance, Response};
+
+const STAGING_TAKEN: Stop =
+    Stop::refused("ERR the key in which the result would wait has a value: nothing was stored");
+
+/// Where a result is stored.
+#[derive(Debug)]
+pub(crate) struct Target {
+    key: Vec<u8>,
+    staging: Option<Vec<u8>>,
+    value_type: ValueType,
+    /// What clients hear of it.
+    event: KeyEvent,
+    /// The key that batches are added to, once it is ready for them.
+    open: Option<Vec<u8>>,
+    batches: usize,
+    count: usize,
+    /// From the staging key to the real one.
+    copying: Option<Box<Copying>>,
+}
+
+impl Target {
+    /// That of a command, if it has one.
+    pub(crate) fn of(
+        call: ProgramCall<'_>,
+        value_type: ValueType,
+        event: KeyEvent,
+    ) -> Option<Self> {
+        Some(Self { staging: call.staging(), ..Self::new(call.target()?, value_type, event) })
+    }
+
+    fn new(key: &[u8], value_type: ValueType, event: KeyEvent) -> Self {
+        let (key, staging, open, copying) = (key.to_vec(), None, None, None);
+        Self { key, staging, value_type, event, open, batches: 0, count: 0, copying }
+    }
+
+    /// The scores that it has for these members; `None` before the first batch.
+    pub(crate) fn scores(&self, asker: &mut Asker, batch: &[Element]) -> Step<Vec<Option<f64>>> {
+        match &self.open {
+            Some(key) => reader::scores(asker, (key, self.value_type), batch),
+            None => Ok(vec![None; batch.len()]),
+        }
+    }
+
+    /// Adds elements. `all_is_read`: nothing more is read of any key.
+    pub(crate) fn add(&mut self, asker: &mut Asker, batch: &[Element], all_is_read: bool) -> Step {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        if self.open.is_none() {
+            let key = match self.staging.as_ref().filter(|_| !all_is_read) {
+                Some(staging) if asker.exists(staging)? => return Err(STAGING_TAKEN),
+                Some(staging) => staging,
+                None => asker.delete(&self.key, Told::Not).map(|()| &self.key)?,
+            };
+            asker.has_changed = true;
+            asker.unfinished.push(key.clone());
+            self.open = Some(key.clone());
+        }
+        let key = self.open.as_ref().expect("it was just opened");
+        let function = match self.value_type {
+            ValueType::List => Function::RPush,
+            ValueType::Set => Function::SAdd,
+            _ => Function::ZAdd,
+        };
+        let is_first = self.batches == 0 && *key == self.key;
+        let told = if is_first { Told::As(self.event) } else { Told::Not };
+        let reply = asker.call_within(key, (function, Allowance::FULL), told, |words| {
+            for Element { name, score } in batch {
+                if function == Function::ZAdd {
+                    words.push(written_score(*score));
+                }
+                words.push(name);
+            }
+        });
+        let added = reply?.count()?;
+        self.count += if function == Function::RPush { batch.len() } else { added };
+        self.batches += 1;
+        Ok(())
+    }
+
+    /// Does a step towards the end, where it stops with the number of elements as the answer.
+    pub(crate) fn finish(&mut self, asker: &mut Asker) -> Step {
+        let evicted = || Stop::failed(&Response::OutOfMemory);
+        if let Some(copying) = &mut self.copying {
+            // The old value may be gone, so it cannot begin anew.
+            return match copying.copy(asker) {
+                Err(Stop::Anew) => Err(evicted()),
+                Ok(false) if copying.target.count != self.count => Err(evicted()),
+                Ok(false) => copying.target.finish(asker),
+                other => other.map(drop),
+            };
+        }
+        let Some(open) = &self.open else {
+            asker.delete(&self.key, Told::AsUsual)?;
+            return Err(Stop::count(0));
+        };
+        if self.batches > 1
+            && asker.call(open, counter(self.value_type), &[])?.count()? != self.count
+        {
+            return Err(evicted());
+        }
+        if *open == self.key {
+            asker.unfinished.retain(|key| key != open);
+            return Err(Stop::count(self.count));
+        }
+        let reader = Reader::new(open, self.value_type, 0..self.count);
+        let target = Self::new(&self.key, self.value_type, self.event);
+        self.copying = Some(Box::new(Copying::new(reader, target)));
+        Ok(())
+    }
+}
+
+/// Stores what a reader reads.
+#[derive(Debug)]
+pub(crate) struct Copying {
+    pub(crate) reader: Reader,
+    pub(crate) target: Target,
+    batch: Vec<Element>,
+}
+
+impl Copying {
+    pub(crate) fn new(reader: Reader, target: Target) -> Self {
+        Self { reader, target, batch: Vec::new() }
+    }
+
+    /// Reads a batch, or stores it. False if there was nothing left to do.
+    pub(crate) fn copy(&mut self, asker: &mut Asker) -> Step<bool> {
+        if !self.batch.is_empty() {
+            self.target.add(asker, &self.batch, self.reader.is_done())?;
+            asker.work += mem::take(&mut self.batch).len() / 4;
+        } else if self.reader.is_done() {
+            return Ok(false);
+        } else {
+            self.batch = self.reader.read(asker)?;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,47 @@
+//! Commands that are [programs](ringlane_types::program). Only their keys are looked at here.
+
+use super::invocation::{Invocation, KEY_LENGTH};
+use super::{Decoded, is_key};
+use crate::resp::{RespCommand, TransactionCommand};
+use ringlane_types::call::Arguments;
+use ringlane_types::program::{ProgramCall, ProgramKind};
+
+/// Most keys of one: they are all planned in one turn.
+const KEYS_MAX: usize = 4096;
+
+macro_rules! same_names {
+    ($command:expr, $($name:ident)*) => {
+        match $command {
+            $(RespCommand::$name => Some(ProgramKind::$name),)*
+            _ => None,
+        }
+    };
+}
+
+impl RespCommand {
+    /// The program that it is with these arguments, if it is one.
+    #[inline]
+    pub fn program(self, arguments: Arguments<'_>) -> Option<ProgramCall<'_>> {
+        let kind = same_names!(self,
+            LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
+            SInterCard ZInter ZUnion ZDiff ZInterStore ZUnionStore ZDiffStore ZInterCard ZRangeStore
+            Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
+        )?;
+        let call = ProgramCall { kind, arguments };
+        // With one key these are functions of that.
+        let is_plain = matches!(self, Self::PfCount | Self::GeoRadius | Self::GeoRadiusByMember);
+        (!is_plain || call.keys().nth(1).is_some()).then_some(call)
+    }
+}
+
+impl<'b> Invocation<'b, '_> {
+    pub(super) fn run(&self, call: ProgramCall<'b>) -> Decoded<'b> {
+        if call.keys().nth(KEYS_MAX).is_some() {
+            return Err(format!("ERR '{}' takes at most {KEYS_MAX} keys", call.kind.name()).into());
+        }
+        if !call.keys().all(is_key) {
+            return Err(KEY_LENGTH);
+        }
+        Ok(self.transact(TransactionCommand::Program(call)))
+    }
+}

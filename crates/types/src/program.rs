@@ -1,0 +1,110 @@
+//! Programs: commands on several keys, as state machines that ask for one request on one key after another.
+//!
+//! A program runs while nobody else can use its keys. It changes nothing by itself, so the log of writes,
+//! notifications, tracking and replication see only its requests. It knows neither cores nor nodes: whoever drives
+//! it takes each request to where its key is.
+//!
+//! ```text
+//! LMOVE a b LEFT RIGHT    LINDEX a 0  ->  "x"    RPUSH b x  ->  1    LPOP a  ->  "x"    done: "x"
+//! ```
+
+use std::fmt::Debug;
+
+use crate::key::Database;
+use crate::key_event::KeyEvent;
+use crate::request::{Operation, Response};
+use crate::time::Instant;
+
+mod call;
+
+pub use call::{ProgramCall, ProgramKind, Reach, key_count};
+
+/// A command on several keys, at work.
+pub trait Program: Debug + Send {
+    /// What it wants next. Each call does little work. None follows [`ProgramStep::Done`].
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_>;
+
+    /// Takes the response to the request that it has just asked for.
+    fn answered(&mut self, response: &Response<'_>);
+
+    /// The only core at which [`Program::next`] may be called, if a part of its state cannot travel.
+    fn home(&self) -> Option<u32> {
+        None
+    }
+}
+
+/// What a program may use.
+#[derive(Clone, Copy, Debug)]
+pub struct ProgramContext {
+    /// The time.
+    pub now: Instant,
+    /// Bytes that it may hold, its answer included.
+    pub room: usize,
+    /// The most that it can have by [`ProgramStep::NeedsRoom`].
+    pub room_max: usize,
+    /// Longest answer.
+    pub answer_bytes_max: usize,
+    /// By which keys are spread over cores: requests for one core are cheaper in a row.
+    pub hash_seed: u64,
+    /// The number of those.
+    pub core_count: u32,
+}
+
+/// What must be known of a program before it runs.
+#[derive(Clone, Copy, Debug)]
+pub struct ProgramNeeds {
+    /// The keys that it may ask for.
+    pub reach: Reach,
+    /// Whether it may change any.
+    pub writes: bool,
+    /// Bytes that it holds until it runs.
+    pub own_bytes: usize,
+    /// The room that it must begin with.
+    pub room_min: usize,
+    /// How many times as long as the values of its keys its answer may be.
+    pub answer_times: usize,
+    /// The same of what it holds while it runs.
+    pub work_times: usize,
+    /// More than this it never needs for that.
+    pub work_bytes_max: usize,
+    /// Which of its keys gets elements of the others, and how many times as long they may be there.
+    pub target: Option<(usize, usize)>,
+}
+
+/// What a program wants.
+#[derive(Clone, Copy, Debug)]
+pub enum ProgramStep<'p> {
+    /// The response to a request.
+    Ask(Ask<'p>),
+    /// To go on: it has computed for as long as this many requests take.
+    Worked(u32),
+    /// This much room. It has changed nothing, and begins anew: others may use its keys meanwhile.
+    NeedsRoom(usize),
+    /// Nothing more: this answers its command.
+    Done(Response<'p>),
+}
+
+/// A request of a program.
+#[derive(Clone, Copy, Debug)]
+pub struct Ask<'p> {
+    /// The key. One that the program has no [`Reach`] for is answered with an error.
+    pub key: &'p [u8],
+    /// Its database, if that is not the one in which the program began.
+    pub database: Option<Database>,
+    /// What to do with it.
+    pub operation: Operation<'p>,
+    /// What clients hear of the change.
+    pub told: Told,
+}
+
+/// What a change is called in keyspace notifications.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Told {
+    /// As if a client had asked for it.
+    #[default]
+    AsUsual,
+    /// By this name.
+    As(KeyEvent),
+    /// Nothing: another request stands for it.
+    Not,
+}

@@ -1,0 +1,255 @@
+//! The commands that are programs, and which of their arguments are keys.
+
+use crate::call::{Arguments, integer};
+use crate::key::{KEY_BYTES_MAX, hash_tag};
+
+/// A command that is a program, with its arguments as the client sent them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProgramCall<'b> {
+    /// The command.
+    pub kind: ProgramKind,
+    /// What follows its name.
+    pub arguments: Arguments<'b>,
+}
+
+/// The keys that a program may ask for, and which therefore are locked while it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    /// Those that it names.
+    Keys,
+    /// All keys of their cores.
+    Cores,
+    /// All keys of the node.
+    Node,
+}
+
+/// Which arguments are read, behind a target that comes first.
+#[derive(Clone, Copy)]
+enum Sources {
+    One,
+    All,
+    /// As many as the first one says.
+    Counted,
+}
+
+/// Which argument is the key that gets the result.
+#[derive(Clone, Copy, PartialEq)]
+enum Target {
+    None,
+    First,
+    Second,
+    /// The one behind the last `STORE` among the options.
+    Optional,
+}
+
+macro_rules! kinds {
+    ($($kind:ident = $code:literal, $name:literal, $sources:ident, $target:ident;)*) => {
+        /// A command of Redis that is a program.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[repr(u8)]
+        pub enum ProgramKind { $(#[doc = $name] $kind = $code,)* }
+
+        impl ProgramKind {
+            /// The one with this code.
+            pub const fn from_code(code: u8) -> Option<Self> {
+                match code {
+                    $($code => Some(Self::$kind),)*
+                    _ => None,
+                }
+            }
+
+            /// The name of its command.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$kind => $name,)* }
+            }
+
+            const fn keys(self) -> (Sources, Target) {
+                match self { $(Self::$kind => (Sources::$sources, Target::$target),)* }
+            }
+        }
+    };
+}
+
+// Nodes of different releases exchange these codes: none is ever given to another command.
+kinds! {
+    LMove = 1, "lmove", One, Second;
+    RPopLPush = 2, "rpoplpush", One, Second;
+    SMove = 3, "smove", One, Second;
+    LMPop = 4, "lmpop", Counted, None;
+    ZMPop = 5, "zmpop", Counted, None;
+    SInter = 6, "sinter", All, None;
+    SUnion = 7, "sunion", All, None;
+    SDiff = 8, "sdiff", All, None;
+    SInterStore = 9, "sinterstore", All, First;
+    SUnionStore = 10, "sunionstore", All, First;
+    SDiffStore = 11, "sdiffstore", All, First;
+    SInterCard = 12, "sintercard", Counted, None;
+    ZInter = 13, "zinter", Counted, None;
+    ZUnion = 14, "zunion", Counted, None;
+    ZDiff = 15, "zdiff", Counted, None;
+    ZInterStore = 16, "zinterstore", Counted, First;
+    ZUnionStore = 17, "zunionstore", Counted, First;
+    ZDiffStore = 18, "zdiffstore", Counted, First;
+    ZInterCard = 19, "zintercard", Counted, None;
+    ZRangeStore = 20, "zrangestore", One, First;
+    Sort = 21, "sort", One, Optional;
+    SortRo = 22, "sort_ro", One, None;
+    PfCount = 23, "pfcount", All, None;
+    PfMerge = 24, "pfmerge", All, First;
+    GeoSearchStore = 25, "geosearchstore", One, First;
+    GeoRadius = 26, "georadius", One, Optional;
+    GeoRadiusByMember = 27, "georadiusbymember", One, Optional;
+}
+
+/// What makes the name of a target that of the key where a large result waits.
+const STAGING_SUFFIX: &[u8] = b"\0staging";
+
+impl ProgramKind {
+    /// Its code.
+    pub const fn code(self) -> u8 {
+        self as u8
+    }
+
+    /// Whether it takes elements out of its sources.
+    pub const fn takes(self) -> bool {
+        matches!(self, Self::LMove | Self::RPopLPush | Self::SMove | Self::LMPop | Self::ZMPop)
+    }
+}
+
+impl<'b> ProgramCall<'b> {
+    /// The keys that it reads or takes from. Of malformed arguments these may be any of them.
+    pub fn sources(self) -> impl Iterator<Item = &'b [u8]> + Clone {
+        let (mut rest, (sources, target)) = (self.arguments, self.kind.keys());
+        if target == Target::First {
+            rest.next();
+        }
+        let count = match sources {
+            Sources::One => 1,
+            Sources::All => usize::MAX,
+            Sources::Counted => key_count(rest.next()),
+        };
+        rest.take(count)
+    }
+
+    /// The key that gets the result.
+    pub fn target(self) -> Option<&'b [u8]> {
+        match self.kind.keys().1 {
+            Target::None => None,
+            Target::First => { self.arguments }.next(),
+            Target::Second => { self.arguments }.nth(1),
+            Target::Optional => self.values_of(&["STORE", "STOREDIST"]).last(),
+        }
+    }
+
+    /// All keys that it names, in the order of its arguments.
+    pub fn keys(self) -> impl Iterator<Item = &'b [u8]> + Clone {
+        let (before, behind) = match self.kind.keys().1 {
+            Target::First => (self.target(), None),
+            _ => (None, self.target()),
+        };
+        before.into_iter().chain(self.sources()).chain(behind)
+    }
+
+    /// Whether it may change any key.
+    pub fn writes(self) -> bool {
+        self.kind.takes() || self.target().is_some()
+    }
+
+    /// The patterns of SORT from which keys are made.
+    pub fn patterns(self) -> impl Iterator<Item = &'b [u8]> {
+        let is_sort = matches!(self.kind, ProgramKind::Sort | ProgramKind::SortRo);
+        let patterns = is_sort.then(|| self.values_of(&["BY", "GET"]));
+        patterns.into_iter().flatten().filter(|pattern| pattern.contains(&b'*'))
+    }
+
+    /// The keys that it may ask for.
+    pub fn reach(self) -> Reach {
+        let reach = |pattern: &[u8]| {
+            let fixed = pattern.split(|&byte| byte == b'*').next().unwrap_or_default();
+            let (tag, source) = (hash_tag(fixed), self.sources().next().unwrap_or_default());
+            let stays = tag.len() < fixed.len() && tag == hash_tag(source);
+            if stays { Reach::Cores } else { Reach::Node }
+        };
+        self.patterns().map(reach).max().unwrap_or(Reach::Keys)
+    }
+
+    /// Where a large result waits while the target is still being read; `None` if it is not read. The key is
+    /// locked with the others, and gone before they are unlocked.
+    pub fn staging(self) -> Option<Vec<u8>> {
+        let target =
+            self.target().filter(|_| !self.kind.takes() && self.kind != ProgramKind::PfMerge)?;
+        let is_read = self.sources().any(|it| it == target) || self.patterns().next().is_some();
+        let kept = &target[..target.len().min(KEY_BYTES_MAX - STAGING_SUFFIX.len())];
+        is_read.then(|| [kept, STAGING_SUFFIX].concat())
+    }
+
+    /// What follows the options with these names, of SORT or GEORADIUS.
+    fn values_of(self, names: &'static [&'static str]) -> impl Iterator<Item = &'b [u8]> {
+        let before_options = match self.kind {
+            ProgramKind::GeoRadius => 5,
+            ProgramKind::GeoRadiusByMember => 4,
+            _ => 1,
+        };
+        let mut rest = self.arguments.skip(before_options);
+        std::iter::from_fn(move || {
+            loop {
+                let option = rest.next()?;
+                let is = |name: &&str| option.eq_ignore_ascii_case(name.as_bytes());
+                if names.iter().any(is) {
+                    return rest.next();
+                }
+                // A value may look like an option, unless it is a number.
+                if ["BY", "GET", "STORE", "STOREDIST"].iter().any(is) {
+                    rest.next();
+                }
+            }
+        })
+    }
+}
+
+/// The number of keys that a word announces; 0 if it is no such number.
+pub fn key_count(word: Option<&[u8]>) -> usize {
+    word.and_then(integer).and_then(|count| count.try_into().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ProgramKind::*;
+
+    fn with<T>(kind: ProgramKind, words: &str, look: impl FnOnce(ProgramCall<'_>) -> T) -> T {
+        let mut list = Vec::new();
+        words.split(' ').for_each(|word| Arguments::push(&mut list, word.as_bytes()));
+        look(ProgramCall { kind, arguments: Arguments(&list) })
+    }
+
+    #[test]
+    fn keys_are_found_by_place_by_number_and_by_option() {
+        for (kind, words, keys) in [
+            (LMove, "a b LEFT RIGHT", "a b"),
+            (SInterStore, "t a b", "t a b"),
+            (ZUnionStore, "t 2 a b WEIGHTS 1 2", "t a b"),
+            (ZUnion, "9 a b", "a b"),
+            (LMPop, "-1 a LEFT", ""),
+            (Sort, "a BY store GET store STORE x LIMIT 0 1 store t", "a t"),
+            (SortRo, "a STORE t", "a"),
+            (GeoRadiusByMember, "a store 1 km STOREDIST t", "a t"),
+        ] {
+            let found = with(kind, words, |call| call.keys().collect::<Vec<_>>().join(&b' '));
+            assert_eq!(found, keys.as_bytes(), "{kind:?} {words}");
+        }
+    }
+
+    #[test]
+    fn patterns_reach_as_far_as_their_keys_may_be() {
+        for (words, reach) in [
+            ("a BY nosort GET #", Reach::Keys),
+            ("{t}a BY {t}w_* GET o{t}*->field", Reach::Cores),
+            ("{t}a BY w_*{t}", Reach::Node),
+            ("{t}a BY {t}w_* GET {u}*", Reach::Node),
+            ("a BY a*", Reach::Node),
+        ] {
+            assert_eq!(with(Sort, words, |call| call.reach()), reach, "{words}");
+        }
+    }
+}
