@@ -3,6 +3,8 @@
 
 #[path = "cluster/channels.rs"]
 mod channels;
+#[path = "cluster/collections.rs"]
+mod collections;
 #[path = "cluster/compact.rs"]
 mod compact;
 #[path = "cluster/copies.rs"]

@@ -16,7 +16,7 @@ use ringlane_cluster::message::{
     ReadOutcome, TransactionMessage, WriteOutcome,
 };
 use ringlane_cluster::quorum::Replication;
-use ringlane_cluster::record::{Content, Live, Record, RetentionTimes};
+use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
 use ringlane_cluster::roster::{Roster, RosterChange, RosterMember};
 use ringlane_cluster::version::Version;
 use ringlane_cluster::view::View;
@@ -333,7 +333,7 @@ impl Core {
         if choices.byte().is_multiple_of(4) {
             return Record::deleted(version);
         }
-        let live = Live {
+        let live = Live { form: Form::STRING,
             deadline: choices.deadline(self.now),
             flags: choices.byte() as u32,
             marks: choices.byte(),

@@ -75,7 +75,7 @@ pub struct LinkCounters {
 type Figure = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 
 /// All figures that add up over the cores, in the order of `stats cluster`.
-pub(super) const FIGURES: [Figure; 48] = [
+pub(super) const FIGURES: [Figure; 50] = [
     ("operations", Kind::Gauge, "Operations in flight.", |core| core.operations),
     ("coordinated", Kind::Counter, "Requests of own clients that needed other nodes.", |core| {
         core.counters.coordinated
@@ -190,6 +190,18 @@ pub(super) const FIGURES: [Figure; 48] = [
         Kind::Counter,
         "Records sent because a comparison found them newer here.",
         |core| core.counters.compared_records,
+    ),
+    (
+        "collections_copied",
+        Kind::Counter,
+        "Large lists, sets, hashes and sorted sets that were received whole from another node.",
+        |core| core.counters.collections_copied,
+    ),
+    (
+        "caught_up_bytes",
+        Kind::Counter,
+        "Bytes of these, and of commands on such collections that this node had missed.",
+        |core| core.counters.caught_up_bytes,
     ),
     (
         "messages_published",

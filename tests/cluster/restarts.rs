@@ -18,15 +18,15 @@ pub const KEYS: u32 = 600;
 const LEDGER_AT: u64 = 2 << 20;
 
 /// A directory for the data of a test's nodes, removed when dropped.
-struct Disks(PathBuf);
+pub struct Disks(PathBuf);
 
 impl Disks {
-    fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let name = format!("restarts-{name}-{}", std::process::id());
         Self(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name))
     }
 
-    fn in_memory(name: &str) -> Self {
+    pub fn in_memory(name: &str) -> Self {
         Self(format!("/dev/shm/ringlane-test-{}-{name}", std::process::id()).into())
     }
 
@@ -50,7 +50,7 @@ impl Disks {
     }
 
     /// A cluster of such nodes that know of each other, which holds all keys.
-    fn cluster(&self, count: usize, flags: &[&str]) -> Option<Cluster> {
+    pub fn cluster(&self, count: usize, flags: &[&str]) -> Option<Cluster> {
         let all: Vec<_> = (0..count).map(|_| loopback()).collect();
         let nodes = (0..count).map(|at| self.node(&format!("n{at}"), all[at], &all, flags));
         let cluster = Cluster::of(nodes.collect())?;

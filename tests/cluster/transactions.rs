@@ -100,7 +100,7 @@ fn acknowledged_transactions_outlive_a_death_and_a_join() {
 }
 
 /// Raises a flag when it is dropped.
-struct Ending<'f>(&'f AtomicBool);
+pub struct Ending<'f>(pub &'f AtomicBool);
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {

@@ -18,6 +18,7 @@
 
 mod agenda;
 mod checks;
+mod collections;
 mod journal;
 mod network;
 mod node;
@@ -185,7 +186,10 @@ fn one_seed() {
         println!("SKIPPED: no RINGLANE_SIM_SEED given");
         return;
     };
-    let mut options = Options::of_seed(seed);
+    let mut options = match setting("RINGLANE_SIM_COLLECTIONS") {
+        Some(_) => collections::with_collections(seed),
+        None => Options::of_seed(seed),
+    };
     options.transactions = setting("RINGLANE_SIM_TRANSACTIONS").is_some();
     options.keeps_data = setting("RINGLANE_SIM_DATA").is_some();
     options.trace = setting("RINGLANE_SIM_TRACE").is_some();

@@ -17,6 +17,7 @@ use ringlane_cluster::message::{
 };
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::view::View;
+use ringlane_shard::ShardConfig;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Marks, Response};
 use ringlane_types::time::Instant;
@@ -140,8 +141,8 @@ pub struct Parts {
     pub coordinator: CoordinatorSettings,
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
-    /// Whether its stores are real shards.
-    pub shards: bool,
+    /// The memory of its stores, if they are real shards.
+    pub shards: Option<u64>,
 }
 
 /// The world outside of one core, during one call.
@@ -266,7 +267,10 @@ impl Node {
         let cores = (0..core_count)
             .map(|core| {
                 let settings = CoordinatorSettings { core, ..coordinator.clone() };
-                let shard = shards.then(|| (secret.clone(), core, core_count));
+                let shard = shards.map(|memory_bytes| {
+                    let config = ShardConfig { memory_bytes, ..ShardConfig::tiny() };
+                    (config, secret.clone(), core, core_count)
+                });
                 let store = SimStore::new(shard, sabotage);
                 Core { coordinator: Coordinator::new(key, boot, settings), store }
             })

@@ -41,6 +41,14 @@ pub enum Sabotage {
     ForgetMembers,
     /// A power cut takes acknowledged writes from every disk.
     SyncNothing,
+    /// A replica amends a large collection whatever its version is.
+    IgnoreBases,
+    /// It repeats the commands of some amendments twice.
+    AmendTwice,
+    /// It is sent SPOP instead of what was drawn.
+    LeaveChanceToReplicas,
+    /// It keeps only the first piece of a collection.
+    SkipPieces,
 }
 
 /// What a run is like.
@@ -78,6 +86,8 @@ pub struct Options {
     pub forgets_early: bool,
     /// Whether clients ask for transactions, and for single keys of those.
     pub transactions: bool,
+    /// Whether they work on lists and sets instead, which takes real shards.
+    pub collections: bool,
     /// Whether operators keep raising the quorums and taking that back.
     pub changes_quorums: bool,
     /// Whether nodes start again with data of their former process, and the power fails now and then.
@@ -113,6 +123,7 @@ impl Options {
             leases: random.random_range(0..3) == 0,
             forgets_early: random.random_range(0..6) == 0,
             transactions: false,
+            collections: false,
             changes_quorums: false,
             keeps_data: false,
             keeps_hints: true,
@@ -142,6 +153,9 @@ pub struct Figures {
     pub acknowledged: u64,
     pub unclear: u64,
     pub transactions: u64,
+    /// Those that were refused after they had begun.
+    pub undone: u64,
+    pub collections_copied: u64,
     pub crashes: u64,
     /// Those while another node was dead, and replaced.
     pub crashes_beyond: u64,
@@ -184,6 +198,8 @@ impl Figures {
         self.acknowledged += other.acknowledged;
         self.unclear += other.unclear;
         self.transactions += other.transactions;
+        self.undone += other.undone;
+        self.collections_copied += other.collections_copied;
         self.crashes += other.crashes;
         self.crashes_beyond += other.crashes_beyond;
         self.power_cuts += other.power_cuts;

@@ -1,17 +1,18 @@
 //! The stores of the simulated nodes: naive ones or real shards, either of which may break a rule on
 //! purpose.
 
+use ringlane_cluster::amendment::SentAmendment;
 use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster::store::{Merged, ReplicaStore, Scanned};
 use ringlane_cluster::version::Version;
-use ringlane_engine::store::{ShardStore, enable_tombstones};
-use ringlane_shard::ShardConfig;
-use ringlane_shard::{LiveRecord, Shard, StoredRecord};
+use ringlane_engine::store::{ShardStore, enable_tombstones, record_of};
+use ringlane_shard::{Shard, ShardConfig};
 use ringlane_testing::map_store::MapStore;
+use ringlane_types::call::Call;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::{Databases, Key, KeyBuf};
-use ringlane_types::request::Request;
+use ringlane_types::request::{Request, Value};
 use ringlane_types::time::Instant;
 use std::rc::Rc;
 
@@ -31,12 +32,14 @@ enum Kind {
 }
 
 impl SimStore {
-    /// A real shard for this hash secret, core and count of cores; a naive store without.
-    pub fn new(shard: Option<(Rc<HashSecret>, u16, u16)>, sabotage: Option<Sabotage>) -> Self {
+    /// A real shard for this configuration, hash secret, core and count of cores; a naive store without.
+    pub fn new(
+        shard: Option<(ShardConfig, Rc<HashSecret>, u16, u16)>,
+        sabotage: Option<Sabotage>,
+    ) -> Self {
         let kind = match shard {
             None => Kind::Map(MapStore::default()),
-            Some((secret, core, cores)) => {
-                let config = ShardConfig::tiny();
+            Some((config, secret, core, cores)) => {
                 let mut shard = Shard::new(&config, secret, core.into(), cores.into());
                 enable_tombstones(&mut shard, &RetentionTimes::default(), 0);
                 Kind::Shard(Box::new(shard))
@@ -80,6 +83,39 @@ impl SimStore {
         keys
     }
 
+    /// An amendment as a replica takes it that breaks a rule, made in `bytes`.
+    fn sabotaged<'r>(
+        &mut self,
+        key: Key<'_>,
+        record: Record<'r>,
+        bytes: &'r mut Vec<u8>,
+        now: Instant,
+    ) -> Record<'r> {
+        let (Some(amendment), Content::Live(live)) = (SentAmendment::of(&record), record.content)
+        else {
+            return record;
+        };
+        *bytes = live.value.to_vec();
+        match self.sabotage {
+            Some(Sabotage::IgnoreBases) => {
+                let held = self.read(key, now).map_or(amendment.base, |held| held.version);
+                bytes[..8].copy_from_slice(&held.0.to_le_bytes());
+            }
+            Some(Sabotage::AmendTwice) if record.version.0.is_multiple_of(5) => {
+                amendment.calls().for_each(|call| SentAmendment::add_call(&call, bytes));
+            }
+            _ => {}
+        }
+        Record { content: Content::Live(Live { value: Value::Whole(bytes), ..live }), ..record }
+    }
+
+    /// Panics if it is a shard whose invariants are broken.
+    pub fn check_invariants(&self) {
+        if let Kind::Shard(shard) = &self.kind {
+            shard.check_invariants();
+        }
+    }
+
     fn drop_tombstone(&mut self, key: Key<'_>, now: Instant) {
         if self.sabotage == Some(Sabotage::DropTombstones)
             && let Some(record) = self.read(key, now)
@@ -95,7 +131,9 @@ impl ReplicaStore for SimStore {
     fn read(&mut self, key: Key<'_>, now: Instant) -> Option<Record<'_>> {
         match &mut self.kind {
             Kind::Map(map) => map.read(key, now),
-            Kind::Shard(shard) => shard.record(&key, shard.hash_key(key), now).map(record_of),
+            Kind::Shard(shard) => {
+                shard.record(&key, shard.hash_key(key), now).map(|it| record_of(&it))
+            }
         }
     }
 
@@ -105,6 +143,8 @@ impl ReplicaStore for SimStore {
         {
             return Merged::Stored;
         }
+        let mut amended = Vec::new();
+        let record = &self.sabotaged(key, *record, &mut amended, now);
         let merged = self.with(|store| store.merge(key, record, now));
         self.drop_tombstone(key, now);
         self.note_record(key, now);
@@ -188,14 +228,49 @@ impl ReplicaStore for SimStore {
         self.with(|store| store.clear());
         self.note(Entry::Clear);
     }
-}
 
-fn record_of(kept: StoredRecord<'_>) -> Record<'_> {
-    let content = match kept.item {
-        None => Content::Deleted,
-        Some(LiveRecord { deadline, flags, marks, token, value }) => {
-            Content::Live(Live { deadline, flags, marks, token, value })
+    fn add_effect(&mut self, call: &Call<'_>, amendment: &mut Vec<u8>) -> bool {
+        if self.sabotage == Some(Sabotage::LeaveChanceToReplicas) {
+            SentAmendment::add_call(call, amendment);
+            return true;
         }
-    };
-    Record { version: Version(kept.version), content }
+        self.with(|store| store.add_effect(call, amendment))
+    }
+
+    fn checkpoint(&mut self, key: Key<'_>, now: Instant) {
+        self.with(|store| store.checkpoint(key, now));
+    }
+
+    fn end_checkpoints(&mut self, restores: bool, now: Instant) {
+        self.with(|store| store.end_checkpoints(restores, now));
+    }
+
+    fn begin_export(&mut self, key: Key<'_>, now: Instant) -> Option<u64> {
+        self.with(|store| store.begin_export(key, now))
+    }
+
+    fn export(&mut self, export: u64, bytes: usize, piece: &mut Vec<u8>) -> Option<bool> {
+        self.with(|store| store.export(export, bytes, piece))
+    }
+
+    fn import(&mut self, key: Key<'_>, to: Option<u64>, piece: &[u8], now: Instant) -> Option<u64> {
+        if self.sabotage == Some(Sabotage::SkipPieces) && to.is_some() {
+            return to;
+        }
+        self.with(|store| store.import(key, to, piece, now))
+    }
+
+    fn merge_imported(
+        &mut self,
+        key: Key<'_>,
+        import: u64,
+        it: &Record<'_>,
+        now: Instant,
+    ) -> Merged {
+        self.with(|store| store.merge_imported(key, import, it, now))
+    }
+
+    fn abandon(&mut self, number: u64) {
+        self.with(|store| store.abandon(number));
+    }
 }

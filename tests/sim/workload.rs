@@ -16,8 +16,10 @@ use ringlane_types::time::{Deadline, Instant};
 use crate::checks::{Counter, Register};
 use crate::node::Answer;
 
+mod collections;
 mod transactions;
 
+pub use collections::{Command, TRANSACTION_BYTES_MAX, numbers_in};
 use transactions::{Counting, Pairs};
 
 /// A client's request that has not been answered.
@@ -32,6 +34,7 @@ pub enum Asked {
     Look(String),
     CompareAndStore(String, u64),
     Transaction(Counting),
+    Collections(Vec<Command>),
 }
 
 /// One client.
@@ -62,6 +65,8 @@ pub enum Kind {
     Increment,
     /// On the keys of a number, if the first has this token. The value of its request is its steps.
     Transaction(u32, Option<u64>),
+    /// The value is its arguments.
+    Call(Function),
 }
 
 impl Owned {
@@ -91,6 +96,7 @@ impl Owned {
             Kind::Transaction(..) => {
                 Operation::Call(Call::new(Function::Transaction, Arguments(&self.value)))
             }
+            Kind::Call(function) => Operation::Call(Call::new(function, Arguments(&self.value))),
             Kind::Delete => Operation::Delete(Delete::default()),
             Kind::Increment => Operation::Arithmetic(Arithmetic {
                 create: Some((1, Deadline::NEVER)),
@@ -111,6 +117,11 @@ pub struct Workload {
     /// Whether clients ask for transactions, and how many of these were performed.
     pub has_transactions: bool,
     pub transactions: u64,
+    pub collections: BTreeMap<String, collections::Collection>,
+    pub has_collections: bool,
+    /// Transactions on them that were refused after they had begun.
+    pub undone: u64,
+    pub databases: u8,
     keys: u32,
     pause_max: u64,
     next_value: u64,
@@ -141,6 +152,10 @@ impl Workload {
             pairs: BTreeMap::new(),
             has_transactions: false,
             transactions: 0,
+            collections: BTreeMap::new(),
+            has_collections: false,
+            undone: 0,
+            databases: 1,
             keys: random.random_range(1..12),
             pause_max: random.random_range(20..400),
             next_value: 0,
@@ -172,8 +187,11 @@ impl Workload {
 
     /// What client `number` asks for next.
     pub fn ask(&mut self, number: usize, now: Instant) -> Owned {
-        if self.has_transactions {
-            let (asked, owned) = self.ask_beside_transactions(number, now);
+        if self.has_transactions || self.has_collections {
+            let (asked, owned) = match self.has_collections {
+                true => self.ask_of_collections(now),
+                false => self.ask_beside_transactions(number, now),
+            };
             self.clients[number].waiting = Some((asked, now));
             return owned;
         }
@@ -313,6 +331,9 @@ impl Workload {
             }
             (Asked::Transaction(counting), answer) => {
                 self.check_transaction(counting, answer, (began, now))
+            }
+            (Asked::Collections(commands), answer) => {
+                self.check_commands(commands, answer, (began, now))
             }
             (asked, answer) => Err(format!("{asked:?} was answered {answer:?}")),
         }

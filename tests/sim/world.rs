@@ -88,6 +88,7 @@ impl World {
             workload.contend();
         }
         workload.has_transactions = options.transactions;
+        (workload.has_collections, workload.databases) = (options.collections, options.databases);
         if options.leases {
             workload.read_mostly();
         }
@@ -142,7 +143,7 @@ impl World {
             match self.differences() {
                 None => {
                     self.gather();
-                    return self.workload.check_pairs();
+                    return self.check_collections().and(self.workload.check_pairs());
                 }
                 Some(difference) => why = difference,
             }

@@ -35,6 +35,8 @@
 //!
 //! Reads have three short cuts: to the nearest replica (`spreading`), to none at all for a hot key (`leases`), and
 //! past a quorum that cannot be had (`stale`). A `transaction` is a guarded write of several keys.
+//!
+//! Of a large collection replicas are sent what a write has done to it. One that lacks the version before does a `catch_up`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,10 +47,13 @@ use arrayvec::ArrayVec;
 use super::breaker::BreakerState;
 use super::flushed::Flushed;
 use super::hints::Hints;
+use super::history::History;
 use super::hot_keys::HotKeys;
 use super::identity::{Boot, NodeKey};
 use super::link::{Peer, PeerBuffer};
-use super::message::{LeaseMessage, Message, NodeMessage, OperationId, TransactionMessage};
+use super::message::{
+    CollectionMessage, LeaseMessage, Message, NodeMessage, OperationId, TransactionMessage,
+};
 use super::peers::{BreakerChange, BreakerCounters, Peers};
 use super::promises::Promises;
 use super::roster::RosterMember;
@@ -66,16 +71,19 @@ use ringlane_types::time::Instant;
 
 mod anti_entropy;
 mod attempts;
+mod catch_up;
 mod census;
 mod client_ref;
 mod completion;
 mod congested;
 mod duties;
+mod exports;
 mod forwarding;
 mod grants;
 mod handoff;
 mod hedging;
 mod key_queue;
+mod leads;
 mod leases;
 mod newest;
 mod notices;
@@ -99,6 +107,7 @@ mod spreading;
 mod stale;
 #[cfg(test)]
 mod tests;
+mod timer;
 mod tombstones;
 mod topology;
 mod tracking;
@@ -126,6 +135,7 @@ use range_source::RangeSource;
 use range_transfer::RangeTransfers;
 pub use settings::{CoordinatorCounters, CoordinatorSettings};
 use spreading::Spreading;
+use timer::{Timer, Timers};
 use topology::Topology;
 use tracking::Trackers;
 
@@ -210,6 +220,9 @@ pub struct Coordinator {
     missed_replica_at: Instant,
     attempts: Attempts,
     promises: Promises,
+    history: History,
+    catch_ups: leads::CatchUps,
+    exports: exports::Exports,
     hot_keys: HotKeys,
     leases: Leases,
     grants: Grants,
@@ -225,35 +238,6 @@ pub struct Coordinator {
     timers: Timers,
     counters: CoordinatorCounters,
 }
-
-/// Why a core has to be called again.
-#[derive(Clone, Copy, Debug)]
-enum Timer {
-    /// An operation is to be checked.
-    Checks,
-    /// A read may be late.
-    Hedges,
-    /// A part of a range is to be requested.
-    Pulls,
-    /// A former holder that is waited for will have been dead for too long.
-    LostSources,
-    /// The search for records that this node no longer owns continues.
-    Sweep,
-    /// A comparison is to be continued, given up or started.
-    AntiEntropy,
-    /// Hints are to be sent, or will be too old.
-    Hints,
-}
-
-impl From<Timer> for usize {
-    fn from(timer: Timer) -> usize {
-        timer as usize
-    }
-}
-
-type Timers = super::timers::Timers<Timer, 7>;
-
-const _: () = assert!(Timer::Hints as usize + 1 == 7, "the table has a place for each timer");
 
 type Members = ArrayVec<(NodeKey, Boot), REPLICAS_MAX>;
 
@@ -282,6 +266,9 @@ impl Coordinator {
             missed_replica_at: Instant::default(),
             attempts: Attempts::new(settings.hash_secret.clone()),
             promises: Promises::default(),
+            history: History::new(hasher()),
+            catch_ups: leads::CatchUps::new(hasher()),
+            exports: exports::Exports::default(),
             hot_keys: HotKeys::new(settings.hot_keys, hasher()),
             leases: Leases::new(settings.hot_keys.cache_bytes_max, hasher()),
             grants: Grants::new(hasher()),
@@ -475,6 +462,8 @@ impl Coordinator {
                 Ok(message) => self.transaction_message(from, message, turn),
                 Err(_) => self.counters.malformed += 1,
             }
+        } else if CollectionMessage::is_one(bytes) {
+            self.collection_message(from, bytes, turn);
         } else {
             match &Message::read(bytes) {
                 Ok(message) => self.data_message(from, bytes, message, turn),
@@ -555,6 +544,7 @@ impl Coordinator {
         transfers.tick(&mut shared, turn);
         anti_entropy.tick(&mut shared, turn);
         self.hand_over_hints(turn);
+        self.run_catch_ups(turn);
     }
 
     /// When the next [`Coordinator::tick`] is due.

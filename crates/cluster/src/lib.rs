@@ -5,6 +5,7 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+pub mod amendment;
 pub mod breaker;
 pub mod coordinator;
 pub mod dialler;
@@ -16,6 +17,7 @@ pub mod governor_notice;
 pub mod handshake;
 mod hedge_delay;
 pub mod hints;
+mod history;
 pub mod hot_keys;
 pub mod identity;
 mod key_map;

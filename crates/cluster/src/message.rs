@@ -9,12 +9,13 @@
 //! ```text
 //! body     length u32 | message | length u32 | message | ...
 //! message  tag u8 | fields in the order of their declaration | key behind its length | the rest
-//! record   version u64 | bits u8 | deadline u64? | flags u32? | marks u8? | token u64? | value: the rest
+//! record   version u64 | bits u8 | deadline u64? | flags u32? | marks u8? | token u64? | form u8? | value: the rest
 //! ```
 
-use super::record::{Content, Live, Record};
+use super::record::{Content, Form, Live, Record};
 use super::version::Version;
 use ringlane_ring::Point;
+use ringlane_types::ValueType;
 use ringlane_types::codec;
 use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
@@ -22,6 +23,7 @@ use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+mod collection;
 mod lease;
 mod node;
 mod outcome;
@@ -29,6 +31,7 @@ mod outcome;
 mod tests;
 mod transaction;
 
+pub use collection::CollectionMessage;
 pub use lease::LeaseMessage;
 pub use node::NodeMessage;
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
@@ -172,8 +175,13 @@ mod bit {
     pub(super) const FLAGS: u8 = 4;
     pub(super) const MARKS: u8 = 8;
     pub(super) const TOKEN: u8 = 16;
-    pub(super) const KNOWN: u8 = LIVE | DEADLINE | FLAGS | MARKS | TOKEN;
+    pub(super) const FORM: u8 = 32;
+    pub(super) const KNOWN: u8 = LIVE | DEADLINE | FLAGS | MARKS | TOKEN | FORM;
 }
+
+/// Forms of a record beside the numbers of the types.
+const LARGE: u8 = 0x80;
+const AMENDED: u8 = 0x81;
 
 impl<'b> Message<'b> {
     /// Appends the message, behind its length.
@@ -298,7 +306,8 @@ impl<'b> Message<'b> {
     #[inline]
     pub fn is_answer(bytes: &[u8]) -> bool {
         let answers = [tag::WRITE_REPLY, tag::READ_REPLY, tag::MERGED, tag::FORWARD_REPLY];
-        bytes.first().is_some_and(|tag| answers.contains(tag) || *tag == transaction::RECORDS)
+        let others = [transaction::RECORDS, collection::RECORDS, collection::PIECE];
+        bytes.first().is_some_and(|tag| answers.contains(tag) || others.contains(tag))
     }
 
     /// The operation whose record the receiver will access, if `bytes` is an answer to
@@ -402,7 +411,8 @@ pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
             | set(!live.deadline.is_never(), bit::DEADLINE)
             | set(live.flags != 0, bit::FLAGS)
             | set(live.marks != 0, bit::MARKS)
-            | set(live.token.is_some(), bit::TOKEN),
+            | set(live.token.is_some(), bit::TOKEN)
+            | set(live.form != Form::STRING, bit::FORM),
     );
     if !live.deadline.is_never() {
         out.put_u64(live.deadline.as_millis());
@@ -415,6 +425,12 @@ pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
     }
     if let Some(token) = live.token {
         out.put_u64(token);
+    }
+    match live.form {
+        Form::STRING => {}
+        Form::Whole(value_type) => out.put_u8(value_type as u8),
+        Form::Large => out.put_u8(LARGE),
+        Form::Amended => out.put_u8(AMENDED),
     }
     live.value.parts().for_each(|part| out.put(part));
 }
@@ -435,9 +451,19 @@ pub(crate) fn read_record<'b>(reader: &mut Reader<'b>) -> Result<Record<'b>, Cod
         flags: if has(bit::FLAGS) { reader.u32()? } else { 0 },
         marks: if has(bit::MARKS) { reader.u8()? } else { 0 },
         token: has(bit::TOKEN).then(|| reader.u64()).transpose()?,
+        form: if has(bit::FORM) { read_form(reader.u8()?)? } else { Form::STRING },
         value: Value::Whole(reader.rest()),
     };
     Ok(Record { version, content: Content::Live(live) })
+}
+
+fn read_form(code: u8) -> Result<Form, CodecError> {
+    match (code, ValueType::from_bits(code)) {
+        (LARGE, _) => Ok(Form::Large),
+        (AMENDED, _) => Ok(Form::Amended),
+        (_, ValueType::String) => Err(CodecError::Unknown),
+        (_, value_type) => Ok(Form::Whole(value_type)),
+    }
 }
 
 /// The messages of a frame's body, one by one. Ends at the first truncated one.

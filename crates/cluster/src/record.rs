@@ -15,6 +15,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use super::version::{CLOCKS_DIFFER_MAX, Version};
+use ringlane_types::ValueType;
 use ringlane_types::request::Value;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -36,6 +37,22 @@ pub enum Content<'r> {
     Deleted,
 }
 
+/// What the value of a record is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// A string, or the packed form of a small collection.
+    Whole(ValueType),
+    /// Nothing: it stands for a large collection, which is too long for a message.
+    Large,
+    /// An [`SentAmendment`](crate::amendment::SentAmendment) of a large collection. Stores take such records and show none.
+    Amended,
+}
+
+impl Form {
+    /// That of a string.
+    pub const STRING: Self = Self::Whole(ValueType::String);
+}
+
 /// A value with its metadata, which replicas pass on unchanged.
 #[derive(Clone, Copy, Debug)]
 pub struct Live<'r> {
@@ -47,6 +64,8 @@ pub struct Live<'r> {
     pub marks: u8,
     /// The CAS token, if a client has chosen it (meta E).
     pub token: Option<u64>,
+    /// What the value is.
+    pub form: Form,
     /// The value.
     pub value: Value<'r>,
 }
@@ -54,7 +73,8 @@ pub struct Live<'r> {
 impl<'r> Record<'r> {
     /// A value in one piece, without flags or marks.
     pub fn live(version: Version, value: &'r [u8], deadline: Deadline) -> Self {
-        let live = Live { deadline, flags: 0, marks: 0, token: None, value: Value::Whole(value) };
+        let (form, value) = (Form::STRING, Value::Whole(value));
+        let live = Live { deadline, flags: 0, marks: 0, token: None, form, value };
         Self { version, content: Content::Live(live) }
     }
 
@@ -69,6 +89,16 @@ impl<'r> Record<'r> {
             Content::Live(live) if !live.deadline.is_past(now) => Some(live),
             _ => None,
         }
+    }
+
+    /// Whether it is that of a list, set, hash or sorted set.
+    pub fn is_collection(&self) -> bool {
+        matches!(self.content, Content::Live(live) if live.form != Form::STRING)
+    }
+
+    /// Whether it only stands for a large collection.
+    pub fn is_large(&self) -> bool {
+        matches!(self.content, Content::Live(Live { form: Form::Large, .. }))
     }
 
     /// Length of its value in bytes; 0 for a tombstone.
@@ -102,6 +132,10 @@ impl<'r> Record<'r> {
 
 impl Live<'_> {
     fn order(&self, other: &Live<'_>) -> Ordering {
+        if self.form != Form::STRING || other.form != Form::STRING {
+            // One collection has different forms on different nodes.
+            return (self.form != Form::STRING).cmp(&(other.form != Form::STRING));
+        }
         let beside = |live: &Live<'_>| (live.deadline, live.flags, live.marks, live.token);
         let bytes = |value: &Value<'_>| value.to_vec();
         beside(self)
@@ -125,6 +159,7 @@ struct Beside {
     flags: u32,
     marks: u8,
     token: Option<u64>,
+    form: Form,
 }
 
 impl RecordBuf {
@@ -140,8 +175,8 @@ impl RecordBuf {
         self.clear();
         self.version = record.version;
         if let Content::Live(live) = record.content {
-            let Live { deadline, flags, marks, token, value } = live;
-            self.live = Some(Beside { deadline, flags, marks, token });
+            let Live { deadline, flags, marks, token, form, value } = live;
+            self.live = Some(Beside { deadline, flags, marks, token, form });
             value.parts().for_each(|part| self.value.extend_from_slice(part));
         }
         assert!(self.value.len() == record.value_bytes(), "a copy is complete");
@@ -167,7 +202,8 @@ impl RecordBuf {
     pub fn get(&self) -> Record<'_> {
         let content = match self.live {
             None => Content::Deleted,
-            Some(Beside { deadline, flags, marks, token }) => Content::Live(Live {
+            Some(Beside { deadline, flags, marks, token, form }) => Content::Live(Live {
+                form,
                 deadline,
                 flags,
                 marks,

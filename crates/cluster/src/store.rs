@@ -7,6 +7,7 @@
 
 use super::record::Record;
 use super::version::Version;
+use ringlane_types::call::Call;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
@@ -24,6 +25,8 @@ pub enum Merged {
     TooLarge,
     /// It is the newest but there is no memory. The previous record was removed.
     NoMemory,
+    /// It is the newest, but stands for a large collection, or amends a version that is not here. Nothing has changed.
+    Behind,
 }
 
 /// A record found by a scan.
@@ -120,4 +123,55 @@ pub trait ReplicaStore {
 
     /// Removes everything, as after a restart.
     fn clear(&mut self);
+
+    /// [Adds](crate::amendment::SentAmendment::add_call) to an amendment what `call` has done to its collection. It was
+    /// the last request, and answered with data. False if that cannot be repeated. This and the methods below are for
+    /// stores that have large collections.
+    fn add_effect(&mut self, _call: &Call<'_>, _amendment: &mut Vec<u8>) -> bool {
+        false
+    }
+
+    /// Remembers the large collection of `key` until [`ReplicaStore::end_checkpoints`], in the same turn.
+    fn checkpoint(&mut self, _key: Key<'_>, _now: Instant) {}
+
+    /// Ends all checkpoints. If it `restores`, their keys have what they had then.
+    fn end_checkpoints(&mut self, _restores: bool, _now: Instant) {}
+
+    /// Begins to hand out the large collection of `key` as it is now, whatever is done to it later. Returns the number
+    /// of that export.
+    fn begin_export(&mut self, _key: Key<'_>, _now: Instant) -> Option<u64> {
+        None
+    }
+
+    /// Appends the next piece of an export, of about `bytes` at most. Returns whether another follows; `None` if the
+    /// collection has gone.
+    fn export(&mut self, _export: u64, _bytes: usize, _piece: &mut Vec<u8>) -> Option<bool> {
+        None
+    }
+
+    /// Adds a piece to an import for `key`, or to a new one, and returns its number. `None` if it finds no memory:
+    /// then the import has ended, and the key's record is removed.
+    fn import(
+        &mut self,
+        _key: Key<'_>,
+        _to: Option<u64>,
+        _piece: &[u8],
+        _: Instant,
+    ) -> Option<u64> {
+        None
+    }
+
+    /// Like [`ReplicaStore::merge`] for the collection of a complete import, which `record` stands for.
+    fn merge_imported(
+        &mut self,
+        _key: Key<'_>,
+        _import: u64,
+        _: &Record<'_>,
+        _: Instant,
+    ) -> Merged {
+        Merged::NoMemory
+    }
+
+    /// Ends an export or an import, if it has not ended.
+    fn abandon(&mut self, _number: u64) {}
 }

@@ -30,14 +30,14 @@ pub(crate) struct Place {
     at: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Group {
     blocks: Vec<Block>,
     count: usize,
 }
 
 /// Blocks in order.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Blocks {
     groups: Vec<Group>,
     count: usize,

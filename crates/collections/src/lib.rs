@@ -33,6 +33,7 @@ mod sets;
 mod showing;
 mod slices;
 mod sorted_sets;
+mod soundness;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -49,7 +50,7 @@ pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
 
 /// A collection, on its own or with its blocks.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Collection {
     value_type: ValueType,
     /// Its elements; those of a sorted set in their order.

@@ -39,7 +39,7 @@ pub(crate) struct Found {
 }
 
 /// Elements in order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Sequence {
     layout: Layout,
     /// All elements behind their number, unless there are blocks.

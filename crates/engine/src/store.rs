@@ -1,13 +1,18 @@
 //! The shard as the cluster's store: adapts one vocabulary to the other.
 
-use ringlane_cluster::record::{Content, Live, Record, RetentionTimes};
+use ringlane_cluster::amendment::SentAmendment;
+use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
 use ringlane_cluster::store::{Merged, ReplicaStore, Scanned};
 use ringlane_cluster::version::Version;
-use ringlane_shard::{LiveRecord, PutRecordError, Shard, StoredRecord, TombstonePolicy};
+use ringlane_shard::{
+    AmendError, CollectionEffect, LiveRecord, PutRecordError, Shard, StoredRecord, TombstonePolicy,
+};
+use ringlane_types::ValueType;
+use ringlane_types::call::Call;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
-use ringlane_types::request::{Request, Response};
+use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
 
 /// Makes an empty shard store records for a cluster with these retention times, and tombstones in `bytes_max`.
@@ -56,20 +61,50 @@ impl<'s> ShardStore<'s> {
         self.shard.hash_key(key)
     }
 
-    fn put(
-        &mut self,
-        key: Key<'_>,
-        record: &Record<'_>,
-        now: Instant,
-    ) -> Result<(), PutRecordError> {
-        let hash = self.hash(key);
+    #[inline]
+    fn put(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
+        let (hash, version) = (self.hash(key), record.version.0);
         let item = match record.content {
             Content::Deleted => None,
-            Content::Live(Live { deadline, flags, marks, token, value }) => {
-                Some(LiveRecord { deadline, flags, marks, token, value })
-            }
+            Content::Live(live) if live.form == Form::STRING => Some(kept_of(&live)),
+            Content::Live(_) => return self.put_collection(key, &record.at(now), now),
         };
-        self.shard.put_record(&key, hash, record.version.0, item.as_ref(), now)
+        merged(self.shard.put_record(&key, hash, version, item.as_ref(), now))
+    }
+
+    #[inline(never)]
+    fn put_collection(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
+        let Content::Live(live) = record.content else { return self.put(key, record, now) };
+        let (place, version, kept) =
+            ((key.bytes, self.hash(key)), record.version.0, kept_of(&live));
+        if let Form::Whole(value_type) = live.form {
+            return merged(self.shard.put_packed(place, (version, value_type), &kept, now));
+        }
+        let held = self.read(key, now);
+        let Some(amendment) = SentAmendment::of(record).filter(|it| it.fits(held.as_ref())) else {
+            return Merged::Behind;
+        };
+        let (made, calls) = ((version, amendment.is_fresh), amendment.calls());
+        match self.shard.amend_record(place, made, calls, &kept, now) {
+            Ok(()) => Merged::Stored,
+            Err(AmendError::Refused) => Merged::Behind,
+            Err(AmendError::Lost) => Merged::NoMemory,
+        }
+    }
+
+    /// Why `record` is not newer than what is here, if it is not.
+    #[inline]
+    fn keeps_out(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Option<Merged> {
+        let flushed = Version(self.shard.flushed_records(key.database));
+        if record.version <= flushed {
+            return Some(Merged::Older(flushed));
+        }
+        let there = self.read(key, now)?;
+        match record.order(&there) {
+            std::cmp::Ordering::Less => Some(Merged::Older(there.version)),
+            std::cmp::Ordering::Equal => Some(Merged::Same),
+            std::cmp::Ordering::Greater => None,
+        }
     }
 }
 
@@ -79,23 +114,8 @@ impl ReplicaStore for ShardStore<'_> {
     }
 
     fn merge(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
-        let flushed = Version(self.shard.flushed_records(key.database));
-        if record.version <= flushed {
-            return Merged::Older(flushed);
-        }
         let record = record.at(now);
-        if let Some(there) = self.read(key, now) {
-            match record.order(&there) {
-                std::cmp::Ordering::Less => return Merged::Older(there.version),
-                std::cmp::Ordering::Equal => return Merged::Same,
-                std::cmp::Ordering::Greater => {}
-            }
-        }
-        match self.put(key, &record, now) {
-            Ok(()) => Merged::Stored,
-            Err(PutRecordError::TooLarge) => Merged::TooLarge,
-            Err(PutRecordError::OutOfMemory) => Merged::NoMemory,
-        }
+        self.keeps_out(key, &record, now).unwrap_or_else(|| self.put(key, &record, now))
     }
 
     fn roll_back(
@@ -111,7 +131,7 @@ impl ReplicaStore for ShardStore<'_> {
         let flushed = Version(self.shard.flushed_records(key.database));
         match record.filter(|record| record.version > flushed) {
             // Without room for the old record nothing stays, which a cache is free to do.
-            Some(record) => drop(self.put(key, record, now)),
+            Some(record) => _ = self.put(key, record, now),
             None => self.shard.remove_record(&key, self.hash(key)),
         }
     }
@@ -186,13 +206,85 @@ impl ReplicaStore for ShardStore<'_> {
     fn clear(&mut self) {
         self.shard.clear_records();
     }
+
+    fn add_effect(&mut self, call: &Call<'_>, amendment: &mut Vec<u8>) -> bool {
+        match self.shard.effect_of(call) {
+            CollectionEffect::Unchanged => {}
+            CollectionEffect::Repeatable(call) => SentAmendment::add_call(&call, amendment),
+            CollectionEffect::Unrepeatable => return false,
+        }
+        true
+    }
+
+    fn checkpoint(&mut self, key: Key<'_>, now: Instant) {
+        self.shard.checkpoint((key.bytes, self.hash(key)), now);
+    }
+
+    fn end_checkpoints(&mut self, restores: bool, now: Instant) {
+        self.shard.end_checkpoints(restores, now);
+    }
+
+    fn begin_export(&mut self, key: Key<'_>, now: Instant) -> Option<u64> {
+        self.shard.begin_export((key.bytes, self.hash(key)), now)
+    }
+
+    fn export(&mut self, export: u64, bytes: usize, piece: &mut Vec<u8>) -> Option<bool> {
+        self.shard.export(export, bytes, piece)
+    }
+
+    fn import(&mut self, key: Key<'_>, to: Option<u64>, piece: &[u8], now: Instant) -> Option<u64> {
+        self.shard.import((key.bytes, self.hash(key)), to, piece, now)
+    }
+
+    fn merge_imported(
+        &mut self,
+        key: Key<'_>,
+        import: u64,
+        record: &Record<'_>,
+        now: Instant,
+    ) -> Merged {
+        let (record, place) = (record.at(now), (key.bytes, self.hash(key)));
+        let outcome = self.keeps_out(key, &record, now).unwrap_or_else(|| match &record.content {
+            Content::Deleted => self.put(key, &record, now),
+            Content::Live(live) => {
+                let made = (import, record.version.0);
+                merged(self.shard.put_imported(place, made, &kept_of(live), now))
+            }
+        });
+        self.shard.abandon_move(import);
+        outcome
+    }
+
+    fn abandon(&mut self, number: u64) {
+        self.shard.abandon_move(number);
+    }
 }
 
-fn record_of<'s>(kept: &StoredRecord<'s>) -> Record<'s> {
+fn merged(outcome: Result<(), PutRecordError>) -> Merged {
+    match outcome {
+        Ok(()) => Merged::Stored,
+        Err(PutRecordError::TooLarge) => Merged::TooLarge,
+        Err(PutRecordError::OutOfMemory) => Merged::NoMemory,
+    }
+}
+
+fn kept_of<'r>(&Live { deadline, flags, marks, token, value, .. }: &Live<'r>) -> LiveRecord<'r> {
+    LiveRecord { deadline, flags, marks, token, value }
+}
+
+/// A record of the shard in the cluster's terms.
+#[inline]
+pub fn record_of<'s>(kept: &StoredRecord<'s>) -> Record<'s> {
     let content = match kept.item {
         None => Content::Deleted,
         Some(LiveRecord { deadline, flags, marks, token, value }) => {
-            Content::Live(Live { deadline, flags, marks, token, value })
+            let (form, value) = match (kept.value_type, value) {
+                (ValueType::String, _) | (_, Value::Whole(_)) => {
+                    (Form::Whole(kept.value_type), value)
+                }
+                (_, Value::Chained(_)) => (Form::Large, Value::Whole(b"")),
+            };
+            Content::Live(Live { deadline, flags, marks, token, form, value })
         }
     };
     Record { version: Version(kept.version), content }

@@ -152,6 +152,7 @@ impl Shard {
     /// Frees the chunks of an item that is in neither the index nor the wheel.
     pub(super) fn free_item(&mut self, item: ItemRef, chain: u32) {
         if chain != NO_CHAIN {
+            self.end_exports_of(chain);
             let chain = self.chains.remove(chain as usize);
             for span in &chain.spans {
                 self.slab.free(piece_at(span));
@@ -407,12 +408,14 @@ impl Shard {
         unreachable!("a page that holds nothing that must stay becomes empty");
     }
 
-    /// Whether a page has blocks of the collection that a command works on. They are too many to be held.
+    /// Whether a page has blocks of a collection that a command works on, or that is staged or pinned. They are too
+    /// many to be held.
     fn has_blocks_at_work(&self, page: u32) -> bool {
         let memory = self.slab.memory();
         let is_at_work = |chunk| {
+            let owner = item::piece_head(memory, chunk);
             item::kind(memory, chunk) == item::Kind::Piece
-                && [ItemRef(0), self.guard].contains(&item::piece_head(memory, chunk))
+                && ([ItemRef(0), self.guard].contains(&owner) || self.pins.stays(memory, owner))
         };
         (self.collections.is_working || !self.chains.is_empty())
             && (0..self.slab.page(page).fresh).any(|chunk| is_at_work(self.slab.chunk(page, chunk)))

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use super::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
 use super::removal::RemovalReason;
 use super::{Chain, Entry, PIECE_HEADER_BYTES, Shard};
-use ringlane_collections::{BlockId, BlockLabel, Collection, CollectionContext, Memory, Pace, run};
+use ringlane_collections::{Collection, CollectionContext, Pace, run};
 use ringlane_types::ValueType;
 use ringlane_types::call::Call;
 use ringlane_types::command::Access;
@@ -21,9 +21,16 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
+mod checkpoint;
+mod chunks;
 mod long_call;
+mod moving;
+mod replicas;
 
+use chunks::Chunks;
 pub use long_call::LongCall;
+use replicas::Replication;
+pub use replicas::{AmendError, CollectionEffect};
 
 /// Blocks of a collection that are freed at once with it; more are freed in slices.
 const FREED_AT_ONCE: usize = 32;
@@ -38,9 +45,6 @@ const ANSWER_EXCESS_BYTES: usize = 64 << 10;
 
 /// Room that a long command asks for at first. If its answer needs more, it is made again.
 const FIRST_ANSWER_BYTES: u32 = 32 << 10;
-
-const NOT_REPLICATED: &[u8] =
-    b"-ERR lists, sets, hashes and sorted sets need a node without a cluster\r\n";
 
 /// Longest collection that is copied to another core at once.
 const COPIED_BYTES_MAX: usize = 8 << 20;
@@ -68,6 +72,7 @@ pub(super) struct Collections {
     lent: Option<LongCall>,
     /// Whether other long ones come back undone.
     puts_off_long: bool,
+    pub(super) replication: Replication,
 }
 
 /// A collection on its way into an item.
@@ -86,14 +91,6 @@ enum Fit {
     Any,
 }
 
-/// The chunks of a collection.
-struct Chunks<'s> {
-    shard: &'s mut Shard,
-    /// Its item; `ItemRef(0)` if there is none yet.
-    owner: ItemRef,
-    now: Instant,
-}
-
 impl Collections {
     pub(super) fn new(seed: u64) -> Self {
         Self {
@@ -107,6 +104,7 @@ impl Collections {
             is_working: false,
             lent: None,
             puts_off_long: false,
+            replication: Replication::default(),
         }
     }
 
@@ -115,55 +113,6 @@ impl Collections {
         self.removed.iter().flat_map(|(item, collection)| {
             collection.blocks().map(|block| ItemRef(block.0)).chain([*item])
         })
-    }
-}
-
-impl Chunks<'_> {
-    /// Tells a snapshot that is under way of a block that is about to change or go, or `is_new`.
-    #[inline]
-    fn announce(&mut self, block: BlockId, is_new: bool) {
-        if self.shard.saving.is_some() {
-            self.shard.preserve_block(self.owner, block, is_new);
-        }
-    }
-}
-
-impl Memory for Chunks<'_> {
-    fn allocate(&mut self, bytes: usize) -> Option<BlockId> {
-        let slab = &self.shard.slab;
-        let wanted = bytes + PIECE_HEADER_BYTES;
-        let class = (wanted <= slab.chunk_bytes_max()).then(|| slab.class_for(wanted))?;
-        let chunk = self.shard.allocate_chunk(class, self.now)?;
-        item::write_piece(self.shard.slab.memory_mut(), chunk, self.owner);
-        self.announce(BlockId(chunk.0), true);
-        Some(BlockId(chunk.0))
-    }
-
-    fn free(&mut self, block: BlockId) {
-        self.announce(block, false);
-        self.shard.slab.free(ItemRef(block.0));
-    }
-
-    fn bytes(&self, block: BlockId) -> &[u8] {
-        let (slab, chunk) = (&self.shard.slab, ItemRef(block.0));
-        let at = item::offset(chunk);
-        self.shard.collections.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
-        &slab.memory()[at + PIECE_HEADER_BYTES..at + slab.chunk_bytes_of(chunk)]
-    }
-
-    fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
-        self.announce(block, false);
-        let (slab, chunk) = (&mut self.shard.slab, ItemRef(block.0));
-        let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
-        &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]
-    }
-
-    fn wants_labels(&self) -> bool {
-        self.shard.is_lasting()
-    }
-
-    fn label(&mut self, block: BlockId, label: BlockLabel) {
-        self.shard.label(ItemRef(block.0), label);
     }
 }
 
@@ -184,9 +133,6 @@ impl Shard {
     ) -> Response<'_> {
         let is_lent = self.collections.lent.is_some();
         let mut long = self.collections.lent.take().unwrap_or_default();
-        if self.has_tombstones() {
-            return Response::Data(Data(NOT_REPLICATED));
-        }
         if long.has_changed {
             self.journal_whole();
         }
@@ -221,6 +167,7 @@ impl Shard {
             return Response::OutOfMemory;
         }
         long.end_slice(has_elements, has_changed, &mut self.scratch.answer);
+        self.collections.replication.has_changed = long.has_changed;
         if self.journal.is_some() {
             self.journal_slice(request, call, &long);
         }
@@ -251,17 +198,7 @@ impl Shard {
         }
         self.collections.commands += 1;
         self.collections.is_working = true;
-        let context = CollectionContext {
-            seed: self.collections.seed,
-            random: self.collections.seed
-                ^ self.collections.commands.rotate_left(32)
-                ^ self.next_cas,
-            element_bytes_max: (self.slab.chunk_bytes_max() - PIECE_HEADER_BYTES)
-                .min(self.item_bytes_max as usize)
-                .saturating_sub(16),
-            answer_bytes_max: self.item_bytes_max as usize + ANSWER_EXCESS_BYTES,
-            pace: long.pace,
-        };
+        let context = self.collection_context(long.pace, now);
         let mut answer = std::mem::take(&mut self.scratch.answer);
         let mut chunks =
             Chunks { shard: self, owner: head.map_or(ItemRef(0), |head| head.item), now };
@@ -275,6 +212,22 @@ impl Shard {
         self.work = self.work.wrapping_add((read + answer.len() / ANSWER_BYTES_PER_WORK) as u32);
         self.scratch.answer = answer;
         has_changed
+    }
+
+    /// What the present command may use besides its collection.
+    #[inline]
+    fn collection_context(&self, pace: Pace, _now: Instant) -> CollectionContext {
+        CollectionContext {
+            seed: self.collections.seed,
+            random: self.collections.seed
+                ^ self.collections.commands.rotate_left(32)
+                ^ self.next_cas,
+            element_bytes_max: (self.slab.chunk_bytes_max() - PIECE_HEADER_BYTES)
+                .min(self.item_bytes_max as usize)
+                .saturating_sub(16),
+            answer_bytes_max: self.item_bytes_max as usize + ANSWER_EXCESS_BYTES,
+            pace,
+        }
     }
 
     /// Notes whether somebody waits for elements of a key.
@@ -395,9 +348,8 @@ impl Shard {
         has_changed: bool,
         now: Instant,
     ) -> bool {
-        if has_changed && collection.count() > 0 && self.collections.awaited.contains(&request.hash)
-        {
-            self.collections.filled.push(request.full_key().into());
+        if has_changed && collection.count() > 0 {
+            self.note_filled(request);
         }
         self.count_changes((has_changed && collection.count() == 0).into());
         let head = found.map(|(_, head)| head);
@@ -408,7 +360,7 @@ impl Shard {
             let head = head.expect("it has a chain");
             if count == 0 {
                 let entry = self.find_again(request.hash, head.item);
-                self.remove_found(request, entry, &head);
+                self.remove_or_bury(request, Some((entry, head)), now);
             } else if has_changed {
                 self.note_length(&head, bytes);
             }
@@ -421,7 +373,7 @@ impl Shard {
         if collection.count() == 0 {
             if let Some(head) = head {
                 let entry = self.find_again(request.hash, head.item);
-                self.remove_found(request, entry, &head);
+                self.remove_or_bury(request, Some((entry, head)), now);
             }
             self.give_up(collection);
             return true;
@@ -503,17 +455,16 @@ impl Shard {
         (value_type, stored): (ValueType, Stored<'_>),
         now: Instant,
     ) -> Option<ItemRef> {
-        let deadline = match (&old, self.default_ttl) {
-            (Some(old), _) => self.deadline_of(old),
-            (None, Some(ttl)) => Deadline::at(now.after(ttl)),
-            (None, None) => Deadline::NEVER,
+        let expires = match &old {
+            Some(old) => !self.deadline_of(old).is_never(),
+            None => self.default_ttl.is_some(),
         };
         let (value_bytes, chain) = match stored {
             Stored::Packed(packed) => (packed.len(), NO_CHAIN),
             Stored::Large(chain, bytes) => (bytes.min(u32::MAX as usize), chain),
         };
         let chained = chain != NO_CHAIN;
-        let needs_ttl = chained || !deadline.is_never() || !self.policy.evicts();
+        let needs_ttl = chained || expires || !self.policy.evicts();
         let extensions = item::EXTENDED | if needs_ttl { HAS_TTL } else { 0 };
         let shape = Shape { key_bytes: request.key.len(), value_bytes, extensions, chained };
         if let Some(old) = &old {
@@ -524,6 +475,39 @@ impl Shard {
             self.unguard(old);
         }
         let item = room?;
+        let deadline =
+            self.write_collection(request, item, (value_type, &shape, chain), old.as_ref(), now);
+        if let Stored::Packed(packed) = stored {
+            let at = item::offset(item) + shape.key_offset() + request.key.len();
+            self.slab.memory_mut()[at..at + packed.len()].copy_from_slice(packed);
+        }
+        if let Some(old) = old {
+            self.inherit_frequency(item, &old, now);
+            let entry = self.find_again(request.hash, old.item);
+            self.index.remove(self.slab.memory_mut(), request.hash, entry);
+            self.release(&old, RemovalReason::Removed);
+        } else if self.has_tombstones() {
+            // A tombstone, or an item that has expired.
+            self.drop_record(request.key, request.hash);
+        }
+        self.link(request, item, &shape, deadline);
+        Some(item)
+    }
+
+    /// Writes the head and the key of a collection's item. Returns its deadline: that of `old`, or of a new one.
+    fn write_collection(
+        &mut self,
+        request: &Request<'_>,
+        item: ItemRef,
+        (value_type, shape, chain): (ValueType, &Shape, u32),
+        old: Option<&Head>,
+        now: Instant,
+    ) -> Deadline {
+        let deadline = match (old, self.default_ttl) {
+            (Some(old), _) => self.deadline_of(old),
+            (None, Some(ttl)) => self.rounded_deadline(Deadline::at(now.after(ttl)), self.next_cas),
+            (None, None) => Deadline::NEVER,
+        };
         let accessed = self.access_time_new(item, request.hash, now);
         let code = if shape.has(HAS_TTL) { self.wheel.code(deadline, now) } else { 0 };
         let (version, epoch) = (self.take_cas(), self.flush.epoch);
@@ -533,18 +517,7 @@ impl Shard {
         let at = item::offset(item) + shape.key_offset();
         memory[at..at + request.key.len()].copy_from_slice(request.key);
         item::write_typed(memory, at, request.full_key(), value_type);
-        if let Stored::Packed(packed) = stored {
-            let at = at + request.key.len();
-            memory[at..at + packed.len()].copy_from_slice(packed);
-        }
-        if let Some(old) = old {
-            self.inherit_frequency(item, &old, now);
-            let entry = self.find_again(request.hash, old.item);
-            self.index.remove(self.slab.memory_mut(), request.hash, entry);
-            self.release(&old, RemovalReason::Removed);
-        }
-        self.link(request, item, &shape, deadline);
-        Some(item)
+        deadline
     }
 
     /// Frees an item with a large collection, in slices if it has many blocks.

@@ -109,6 +109,8 @@ impl Shard {
                         let bytes: usize = spans.iter().map(|span| span.bytes as usize).sum();
                         assert!(bytes <= head.value_bytes(memory), "no more pieces than announced");
                         pieces.extend(spans.iter().map(piece_at));
+                        let arriving = self.chains[chain as usize].collection.iter();
+                        pieces.extend(arriving.flat_map(|it| it.blocks()).map(|it| ItemRef(it.0)));
                     }
                 }
             }

@@ -14,7 +14,7 @@ use super::item::{self, Head};
 use super::removal::RemovalReason;
 use super::{PIECE_HEADER_BYTES, Shard, StoredRecord};
 use ringlane_collections::Collection;
-use ringlane_journal::{Amendment, JournalItem, JournalRecord, KeyState};
+use ringlane_journal::{Amendment, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::put_element;
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, Function};
@@ -156,7 +156,15 @@ impl Shard {
             }
         };
         let (key, hash, is_write) = (request.key, request.hash, is_write(&request.operation));
-        let before = (!is_certain).then(|| facts(self.record(key, hash, now).as_ref()));
+        let record = (!is_certain).then(|| self.record(key, hash, now));
+        // All steps of a transaction of a cluster have one version, so it does not show what a later one changes.
+        let is_hidden = |record: &StoredRecord<'_>| {
+            let is_amended = record.value_type != ValueType::String
+                && !matches!(request.operation, Operation::Call(call) if call.function == Function::CopyIn);
+            record.version == self.next_cas && self.has_tombstones() && !is_amended
+        };
+        let before = record.filter(|it| !it.as_ref().is_some_and(is_hidden));
+        let before = before.map(|record| facts(record.as_ref()));
         self.await_outcome(key, Pending { hash, now, before, keeps_elements, is_write });
     }
 
@@ -209,21 +217,49 @@ impl Shard {
         call: &Call<'_>,
         before: Option<u64>,
     ) {
-        if self.scratch.answer.starts_with(b"-") {
-            return;
+        let answer = std::mem::take(&mut self.scratch.answer);
+        if let Some(call) = Self::repeatable(call, &answer) {
+            self.journal_amendment(request, Some(call), before);
         }
-        let Some((_, head)) = self.find_any(request.key, request.hash) else { return };
-        let call = match call.function {
+        self.scratch.answer = answer;
+    }
+
+    /// The call that does to any copy of a collection what `call` has done with this `answer`; `None` if it failed.
+    pub(super) fn repeatable<'c>(call: &Call<'c>, answer: &'c [u8]) -> Option<Call<'c>> {
+        if answer.starts_with(b"-") {
+            return None;
+        }
+        Some(match call.function {
             // What it has drawn by chance is in its answer.
-            Function::SPop => Call::new(Function::SRem, strings_in(&self.scratch.answer)),
+            Function::SPop => Call::new(Function::SRem, strings_in(answer)),
             function => Call::new(function, call.arguments),
-        };
+        })
+    }
+
+    /// Records what has become of the collection of version `before`: by `call`, or with the same elements.
+    pub(super) fn journal_amendment(
+        &mut self,
+        request: &Request<'_>,
+        call: Option<Call<'_>>,
+        before: Option<u64>,
+    ) {
+        let Some((_, head)) = self.find_any(request.key, request.hash) else { return };
         let (after, deadline, marks) = (head.version, self.deadline_of(&head), head.marks);
-        let state =
-            KeyState::Amended(Amendment { before, after, deadline, marks, call: Some(call) });
+        let state = KeyState::Amended(Amendment { before, after, deadline, marks, call });
         if let Some(journal) = &mut self.journal {
             journal.pending = None;
             JournalRecord::Key(request.full_key(), state).put(&mut journal.records);
+        }
+    }
+
+    /// Takes back the records of `key` behind the first `bytes` of this turn.
+    pub(super) fn unjournal(&mut self, key: Key<'_>, bytes: usize) {
+        let Some(journal) = &mut self.journal else { return };
+        let later = journal.records.split_off(bytes);
+        for record in JournalRecords::new(&later).map(|it| it.expect("it was written here")) {
+            if !matches!(record, JournalRecord::Key(other, _) if other == key) {
+                record.put(&mut journal.records);
+            }
         }
     }
 

@@ -60,7 +60,7 @@ mod ttl_wheel;
 mod value;
 
 pub use changes::{Cause, ShardChange};
-pub use collection::LongCall;
+pub use collection::{AmendError, CollectionEffect, LongCall};
 pub use config::{Eviction, LfuConfig, ShardConfig};
 pub use evicted::EvictedItem;
 pub use lasting::{

@@ -203,7 +203,7 @@ impl Shard {
 }
 
 /// The function that adds these elements to a collection, and its arguments.
-fn adding_call(value_type: ValueType, content: &[u8]) -> (Function, Vec<u8>) {
+pub(super) fn adding_call(value_type: ValueType, content: &[u8]) -> (Function, Vec<u8>) {
     let mut arguments = Vec::with_capacity(2 * content.len());
     let mut writer = DataWriter(&mut arguments);
     for (number, string) in saved_elements(content).enumerate() {

@@ -63,6 +63,11 @@ pub enum PutRecordError {
     OutOfMemory,
 }
 
+/// A request that only names a key.
+pub(super) fn naming((key, hash): (&[u8], KeyHash)) -> Request<'_> {
+    Request { key, hash, operation: Operation::Get(Get::default()) }
+}
+
 impl Shard {
     /// Executes a client's operation. If it changes the record, that gets `version`, which is newer
     /// than the record's and than every flush. For shards with records.
@@ -219,6 +224,7 @@ impl Shard {
     /// Drops every record and every flush, as after a restart.
     pub fn clear_records(&mut self) {
         self.run_deferred_free();
+        self.abandon_moves();
         self.note_flush(Databases::ALL, None);
         self.start_flush(Databases::ALL, true);
         self.flush.forget_versions();

@@ -76,6 +76,7 @@ impl Shard {
 
     /// Gives overdue collections their deadlines, or removes them.
     pub fn end_replay(&mut self, now: Instant) {
+        self.collections.replication.replayed = HashMap::new();
         for (key, (version, deadline)) in *self.overdue.take().unwrap_or_default() {
             let request = self.look_up(key.get());
             if let Some(head) = self.collection_of(&request, now).filter(|it| it.version == version)
@@ -117,14 +118,12 @@ impl Shard {
         content: &[u8],
         now: Instant,
     ) -> LoadOutcome {
-        if self.has_tombstones() {
+        if self.has_tombstones() && value_type == ValueType::String {
             let live = LiveRecord { deadline, flags, marks, token, value: Value::Whole(content) };
-            let is_stored = value_type == ValueType::String
-                && self
-                    .put_record(key.bytes, self.hash_key(key), version, Some(&live), now)
-                    .is_ok();
-            return if is_stored { LoadOutcome::Done } else { LoadOutcome::NoRoom };
+            let stored = self.put_record(key.bytes, self.hash_key(key), version, Some(&live), now);
+            return if stored.is_ok() { LoadOutcome::Done } else { LoadOutcome::NoRoom };
         }
+        self.note_replayed(key, version);
         let (is_last, idle_seconds) = (true, 0);
         let item = SavedItem {
             is_first,
@@ -139,8 +138,23 @@ impl Shard {
         self.load_record(&SavedRecord { key, item: Some(item), content }, now)
     }
 
+    /// In a shard with records: a collection is about to get `version` from the journal, and not from the snapshot.
+    fn note_replayed(&mut self, key: Key<'_>, version: u64) {
+        if self.has_tombstones() {
+            self.next_cas = version;
+            let hash = self.hash_key(key);
+            self.collections.replication.replayed.insert(hash, version);
+        }
+    }
+
     fn amend(&mut self, key: Key<'_>, amendment: &Amendment<'_>, now: Instant) -> LoadOutcome {
         let request = self.look_up(key);
+        // A further step of a transaction of a cluster. A snapshot with their version has all of them.
+        let is_further = amendment.call.is_some() && amendment.before == Some(amendment.after);
+        let replayed = self.collections.replication.replayed.get(&request.hash);
+        if is_further && self.has_tombstones() && replayed != Some(&amendment.after) {
+            return LoadOutcome::Done;
+        }
         match amendment.before.map(|before| (before, self.collection_of(&request, now))) {
             None => self.remove_record(request.key, request.hash),
             Some((before, Some(head))) if head.version == before => {}
@@ -148,6 +162,7 @@ impl Shard {
             Some((before, Some(head))) if head.version < before => return self.leave_out(&request),
             Some(_) => return LoadOutcome::Done,
         }
+        self.note_replayed(key, amendment.after);
         if let Some(call) = amendment.call {
             let request = Request { operation: Operation::Call(call), ..request };
             // It may fail where limits are lower than they were.
@@ -197,7 +212,7 @@ impl Shard {
         }
     }
 
-    fn collection_of(&mut self, request: &Request<'_>, now: Instant) -> Option<Head> {
+    pub(super) fn collection_of(&mut self, request: &Request<'_>, now: Instant) -> Option<Head> {
         let (_, head) = self.find_settled(request, now).ok()?;
         (self.type_of(&head) != ValueType::String).then_some(head)
     }

@@ -25,7 +25,7 @@ use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
-mod frozen;
+pub(crate) mod frozen;
 #[cfg(test)]
 mod tests;
 

@@ -58,6 +58,11 @@ impl Pins {
         }
     }
 
+    /// Takes that back.
+    pub(super) fn revive(&mut self, item: ItemRef) {
+        self.pins.get_mut(&item).expect("it is pinned").dead = false;
+    }
+
     /// Marks all pinned items as removed. Returns those that were not yet.
     pub(super) fn mark_all_dead(&mut self) -> impl Iterator<Item = ItemRef> {
         let alive = self.pins.iter_mut().filter(|(_, pin)| !pin.dead);

@@ -80,6 +80,7 @@ impl Shard {
             Tombstones { policy, table, released, held_at: None, buries_missing: false };
         self.tombstones = Some(Box::new(tombstones));
         self.cas_step = 0;
+        self.perform_long_calls();
         self.set_change_count(0);
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
+use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::version::Version;
 use ringlane_engine::store::{ShardStore, enable_tombstones};
@@ -389,6 +389,7 @@ impl Pair {
             }
         }
         let live = Live {
+            form: Form::STRING,
             deadline,
             flags: if options & 2 != 0 { 7 } else { 0 },
             marks: [0, Marks::STALE_BIT, Marks::WON_BIT, Marks::BINARY_KEY_BIT]

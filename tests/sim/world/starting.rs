@@ -60,7 +60,12 @@ impl World {
             coordinator: self.coordinator_settings(secret),
             seed,
             sabotage: self.options.sabotage,
-            shards: self.options.shards,
+            // A collection that grows passes through all classes, and none may be evicted.
+            shards: self.options.shards.then_some(if self.options.collections {
+                8 << 20
+            } else {
+                1 << 20
+            }),
         });
         if let Some(former) = self.nodes.get(at).filter(|_| self.options.keeps_data) {
             // Keys stay with the journals of their cores.
@@ -101,6 +106,9 @@ impl World {
         if self.options.leases && self.options.replication.is_strict() {
             settings.leases = LeaseSettings { duration: LEASE_MAX, reads_min: 1 };
             settings.hot_keys.threshold = 1;
+        }
+        if self.options.collections {
+            settings.transaction_bytes_max = crate::workload::TRANSACTION_BYTES_MAX;
         }
         if !self.options.keeps_hints {
             settings.hints.bytes_max = 0;

@@ -7,6 +7,11 @@ use ringlane_types::key::KeyBuf;
 use super::World;
 use crate::node::Node;
 
+use crate::workload::{Command, numbers_in};
+use ringlane_cluster::version::Version;
+use ringlane_types::codec;
+use ringlane_types::request::Response;
+
 impl World {
     /// Whether all members are here, agree, and have what is theirs.
     pub(super) fn is_healthy(&self) -> bool {
@@ -102,11 +107,40 @@ impl World {
         None
     }
 
+    /// Whether replicas that hold one version of a collection hold the same elements, and the right ones.
+    pub(super) fn check_collections(&mut self) -> Result<(), String> {
+        let running = Vec::from_iter(self.nodes.iter().filter(|node| node.running));
+        let Some(view) = running.iter().find_map(|node| node.view.clone()) else { return Ok(()) };
+        if self.options.collections {
+            running.iter().flat_map(|node| &node.cores).for_each(|it| it.store.check_invariants());
+        }
+        for name in Vec::from_iter(self.workload.collections.keys().cloned()) {
+            let (show, mut copies) = (Command::Show(name.clone()).owned(), Vec::new());
+            let key = show.place(self.options.databases);
+            let placed = key.get().placed_as(self.options.pinned);
+            for index in view.ring().replicas(view.ring().point_of(placed)).iter() {
+                let member = view.member(*index).key;
+                let node =
+                    self.nodes.iter_mut().find(|node| node.key() == member).expect("a member");
+                let (request, mut found) = (show.request(&key, &node.hash_secret), Vec::new());
+                let core = usize::from(node.facts().core_of(placed));
+                node.cores[core].store.execute(&request, Version::NONE, self.now, &mut found);
+                let Ok(Response::Data(data)) = codec::decode_response(&found) else {
+                    return Err(format!("{name} is no collection"));
+                };
+                copies.push(numbers_in(data.0));
+            }
+            self.workload.check_copies(&name, &mut copies, self.now)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn count(&mut self, at: usize) {
         for core in &self.nodes[at].cores {
             let counters = core.coordinator.counters();
             self.figures.repairs += counters.read_repairs;
             self.figures.retries += counters.write_retries;
+            self.figures.collections_copied += counters.collections_copied;
             self.figures.filled += counters.filled_records;
             self.figures.forwarded += counters.forwarded;
             self.figures.hedged += counters.hedged;
@@ -127,6 +161,7 @@ impl World {
         self.figures.acknowledged = self.workload.acknowledged;
         self.figures.transactions = self.workload.transactions;
         self.figures.unclear = self.workload.unclear;
+        self.figures.undone = self.workload.undone;
         self.figures.lost = self.network.lost;
         self.figures.duplicated = self.network.duplicated;
     }

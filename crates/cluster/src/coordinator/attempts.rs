@@ -129,6 +129,9 @@ pub(super) struct Held {
     pub value_bytes: usize,
     /// Whether the next meta get wins its lease: it is stale, and nobody has won yet.
     pub offers_lease: bool,
+    pub is_collection: bool,
+    /// Whether it is a large one, of which `value_bytes` says nothing.
+    pub is_large: bool,
 }
 
 impl<S: ReplicaStore, O> Turn<'_, S, O> {
@@ -137,6 +140,8 @@ impl<S: ReplicaStore, O> Turn<'_, S, O> {
         let held = |record: Record<'_>| Held {
             version: record.version,
             value_bytes: record.value_bytes(),
+            is_collection: record.is_collection(),
+            is_large: record.is_large(),
             offers_lease: matches!(record.content, Content::Live(live)
                 if live.marks & (Marks::STALE_BIT | Marks::WON_BIT) == Marks::STALE_BIT),
         };

@@ -110,7 +110,7 @@ impl Grants {
 
 /// Whether a record is short enough to be leased.
 pub(super) fn fits_a_lease(key: Key<'_>, record: &Record<'_>) -> bool {
-    key.len() + record.value_bytes() <= LEASED_BYTES_MAX
+    key.len() + record.value_bytes() <= LEASED_BYTES_MAX && !record.is_collection()
 }
 
 impl Coordinator {

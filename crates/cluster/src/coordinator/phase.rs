@@ -95,7 +95,9 @@ impl Fetch {
 
     /// Whether the key is here. Without strictness, holders that are away are ignored.
     pub(super) fn is_complete(&self, is_strict: bool) -> bool {
-        let waits = |state: &State<Version>| matches!(state, State::Asked(_) | State::Congested);
+        let waits = |state: &State<Version>| {
+            matches!(state, State::Asked(_) | State::Congested | State::Arriving(_))
+        };
         self.holders.answered() >= self.needed as usize
             || !is_strict && self.holders.count(waits) == 0
     }

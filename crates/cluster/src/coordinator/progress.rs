@@ -179,10 +179,12 @@ impl Coordinator {
                 Step::End(Ending::Short { needed, reached })
             }
             Phase::Fetching(fetch) if fetch.stamp == stamp => {
+                self.note_arrivals(task.key.get(), &mut fetch.holders, turn);
                 self.check_replicas(task, &mut fetch.holders, false, turn);
                 self.fetch(operation, turn)
             }
             Phase::Reading(read) if read.stamp == stamp => {
+                self.note_arrivals(task.key.get(), &mut read.replicas, turn);
                 self.check_replicas(task, &mut read.replicas, false, turn);
                 self.read(operation, REPLICAS_MAX, turn)
             }

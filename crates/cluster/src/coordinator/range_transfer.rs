@@ -14,14 +14,19 @@ use super::super::identity::{Boot, NodeKey};
 use super::super::link::Peer;
 use super::super::message::{Message, Messages, NodeMessage};
 use super::super::roster::RosterMember;
-use super::super::store::{ReplicaStore, Scanned};
+use super::super::store::{Merged, ReplicaStore, Scanned};
 use super::super::view::{RangeTransfer, Source};
+use super::leads::{ASK_AGAIN_AFTER, Lead};
 use super::shared::Shared;
 use super::topology::Topology;
 use super::{Effects, Timer, Turn};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
+
+mod large;
+
+pub(super) use large::Arrival;
 
 /// Approximate bytes requested at a time. Clients wait while a holder collects them and a core
 /// stores them: about 20 us each, and as much again in the kernel.
@@ -71,6 +76,9 @@ struct Pull {
     under_way: bool,
     /// About how many bytes are still to come.
     bytes_left: u64,
+    /// What is missing of the last part, and where the one behind it begins.
+    awaited: large::Awaited,
+    next: Option<u64>,
 }
 
 impl Pull {
@@ -212,6 +220,7 @@ impl RangeTransfers {
             self.finish(shared, turn);
         }
         if shared.timers.is_due(Timer::Pulls, turn.now) {
+            self.await_again(shared, turn);
             self.pull(shared, turn);
         }
         if shared.timers.is_due(Timer::Sweep, turn.now) {
@@ -310,6 +319,8 @@ impl RangeTransfers {
                     due,
                     under_way,
                     bytes_left,
+                    awaited: Vec::new(),
+                    next: None,
                 });
             }
         }
@@ -327,7 +338,7 @@ impl RangeTransfers {
     ) {
         let now = turn.now;
         for pull in &mut self.pulls {
-            if pull.due > now {
+            if pull.due > now || !pull.awaited.is_empty() {
                 continue;
             }
             pull.due = now.after(PULL_AGAIN_AFTER);
@@ -390,12 +401,16 @@ impl RangeTransfers {
         if shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon()) {
             return;
         }
+        let mut awaited = Vec::new();
         for message in Messages::new(merges) {
             let Ok(Ok(Message::Merge { key, record, .. })) = message.map(Message::read) else {
                 shared.counters.malformed += 1;
                 return;
             };
-            shared.merge(key, &record, turn);
+            let lead = Lead::of(from, record.version);
+            if shared.merge(key, &record, lead, turn) == Some(Merged::Behind) {
+                awaited.push((key.into(), record.version));
+            }
             shared.counters.filled_records += 1;
         }
         shared.counters.filled_bytes += merges.len() as u64;
@@ -411,18 +426,31 @@ impl RangeTransfers {
             pull.bytes_left = expected_bytes.saturating_mul(cores.saturating_sub(pull.core).into());
         }
         pull.bytes_left = pull.bytes_left.saturating_sub(merges.len() as u64);
-        match next {
-            Some(next) => pull.cursor = next,
-            None => {
-                pull.cursor = 0;
-                pull.core += 1;
-                if pull.core >= cores {
-                    let (node, boot) = (pull.node, pull.boot);
-                    self.on_copied(node, boot, epoch, shared, turn);
-                }
-            }
+        (pull.next, pull.awaited) = (next, awaited);
+        if pull.awaited.is_empty() {
+            self.advance(at, shared, turn);
+        } else {
+            pull.due = turn.now.after(ASK_AGAIN_AFTER);
         }
         self.pull(shared, turn);
+    }
+
+    /// All of the last part of a pull is here.
+    fn advance<S: ReplicaStore, O: Effects>(
+        &mut self,
+        at: usize,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let pull = &mut self.pulls[at];
+        pull.cursor = pull.next.unwrap_or(0);
+        if pull.next.is_none() {
+            pull.core += 1;
+            if pull.core >= shared.topology.facts(pull.node).map_or(0, |facts| facts.core_count) {
+                let Pull { node, boot, epoch, .. } = *pull;
+                self.on_copied(node, boot, epoch, shared, turn);
+            }
+        }
     }
 
     /// Everything has been copied from one holder.

@@ -22,6 +22,7 @@ use super::super::message::{Message, OperationId, ReadOutcome};
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
 use super::congested::Sent;
+use super::leads::Lead;
 use super::operation::{Ending, Kind, Operation, Step, Task};
 use super::phase::{Phase, Read};
 use super::replicas::{Replica, Replicas, State};
@@ -226,7 +227,9 @@ impl Coordinator {
             !matches!(state, State::Answered(_) | State::Failed)
                 && peers.is_alive(node, boot)
                 && peers.breaker(node, now) != Some(BreakerState::Open)
-                && (is_patient && !was_awaited(node) || moves(node))
+                && (is_patient && !was_awaited(node)
+                    || moves(node)
+                    || matches!(state, State::Arriving(_)))
         })
     }
 
@@ -244,17 +247,17 @@ impl Coordinator {
             match &mut operation.phase {
                 _ if id != operation.task.round_id() => Step::Wait,
                 Phase::Reading(read) if read.replicas.has_asked(from.node) => {
-                    let state = this.take_over(key, read.known, outcome, turn);
+                    let state = this.take_over((from, key), read.known, outcome, turn);
                     read.replicas.on_reply(from.node, state);
                     // If it is to be asked again, that happens at the next check, when views may
                     // agree.
                     match state {
-                        State::Unasked => Step::Wait,
+                        State::Unasked | State::Arriving(_) => Step::Wait,
                         _ => this.read(operation, 0, turn),
                     }
                 }
                 Phase::Fetching(fetch) if fetch.holders.has_asked(from.node) => {
-                    let state = this.take_over(key, Version::NONE, outcome, turn);
+                    let state = this.take_over((from, key), Version::NONE, outcome, turn);
                     fetch.holders.on_reply(from.node, state);
                     match state {
                         State::Unasked => Step::Wait,
@@ -270,7 +273,7 @@ impl Coordinator {
     /// replica; `known` is the version that the request named.
     fn take_over<S: ReplicaStore, O: Effects>(
         &mut self,
-        key: Key<'_>,
+        (from, key): (Peer, Key<'_>),
         known: Version,
         outcome: &ReadOutcome<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -285,6 +288,9 @@ impl Coordinator {
                         State::Answered(record.version)
                     }
                     Merged::TooLarge | Merged::NoMemory => State::Failed,
+                    Merged::Behind => {
+                        self.await_arrival(key, Lead::urgent(from, record.version), turn.now)
+                    }
                 }
             }
             ReadOutcome::Same => State::Answered(known),

@@ -6,6 +6,7 @@ use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
 use super::duties::Duties;
+use super::leads::Lead;
 use super::range_source::Wanted;
 use super::range_transfer::Part;
 use super::{Coordinator, Effects, Turn};
@@ -49,9 +50,10 @@ impl Coordinator {
                 }
             }
             Message::Merge { ticket, key, record } => {
-                let taken = self.duties().shared.merge(key, &record, turn);
+                let lead = Lead { hint: ticket, ..Lead::of(from, record.version) };
+                let merged = self.duties().shared.merge(key, &record, lead, turn);
                 if ticket != 0
-                    && taken
+                    && merged.is_some_and(|merged| merged != Merged::Behind)
                     && let Some(out) = turn.effects.buffer_for(from)
                 {
                     Message::Merged { ticket }.write(out);
@@ -146,7 +148,7 @@ impl Coordinator {
         }
         match *message {
             Message::Write { operation, guard, key, record, .. } => {
-                let outcome = self.take_write(key, guard, &record, turn);
+                let outcome = self.take_write((from, key), guard, &record, turn);
                 reply_write(from, operation, outcome, turn);
             }
             Message::Read { operation, known, promise, key, .. } => {
@@ -201,6 +203,11 @@ impl Coordinator {
         if !self.operations.is_full() && !self.must_fetch_key(key, point, 0..before, turn) {
             return false;
         }
+        if self.catch_ups.has(key) {
+            // That may take seconds, in which a busy key would fill the table of operations.
+            refuse(from, bytes, ReadOutcome::NotReady, WriteOutcome::Behind, turn);
+            return true;
+        }
         self.hold_message(from, key, bytes, turn, |this, operation, turn| {
             this.begin_fetch(operation, turn)
         });
@@ -228,7 +235,7 @@ impl Coordinator {
 
     fn take_write<S: ReplicaStore, O: Effects>(
         &mut self,
-        key: Key<'_>,
+        (from, key): (Peer, Key<'_>),
         guard: Option<Version>,
         record: &Record<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -248,8 +255,27 @@ impl Coordinator {
                 return WriteOutcome::Conflict(held);
             }
         }
+        self.store_write((from, key), record, turn)
+    }
+
+    /// Merges the record of a write that nothing forbids.
+    #[inline]
+    pub(super) fn store_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        (from, key): (Peer, Key<'_>),
+        record: &Record<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> WriteOutcome {
         match turn.store.merge(key, record, turn.now) {
+            Merged::Stored if record.is_collection() => {
+                self.remember(key, record, turn.now);
+                WriteOutcome::Applied
+            }
             Merged::Stored | Merged::Same => WriteOutcome::Applied,
+            Merged::Behind => {
+                self.duties().shared.catch_up(key, Lead::urgent(from, record.version), turn.now);
+                WriteOutcome::Behind
+            }
             Merged::Older(version) => {
                 assert!(version >= record.version, "nothing older keeps a write out");
                 WriteOutcome::Superseded(version)

@@ -17,6 +17,8 @@ pub(super) enum State<A> {
     Congested,
     /// It answered.
     Answered(A),
+    /// It answered with a version of a large collection, which counts when that is here.
+    Arriving(A),
     /// It cannot take part: it is away, or out of memory.
     Failed,
 }

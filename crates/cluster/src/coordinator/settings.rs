@@ -148,4 +148,8 @@ pub struct CoordinatorCounters {
     pub handed_bytes: u64,
     /// Records sent because a comparison found them newer here.
     pub compared_records: u64,
+    /// Large collections that were received whole.
+    pub collections_copied: u64,
+    /// Bytes of their pieces, and of amendments that had been missed.
+    pub caught_up_bytes: u64,
 }

@@ -6,18 +6,21 @@
 use super::super::identity::NodeKey;
 use super::super::message::Message;
 use super::super::record::Record;
-use super::super::store::ReplicaStore;
+use super::super::store::{Merged, ReplicaStore};
 use super::super::version::VersionClock;
 use super::attempts::Attempts;
+use super::leads::{CatchUps, Lead};
 use super::topology::Topology;
-use super::{CoordinatorCounters, CoordinatorSettings, Effects, Timers, Turn};
+use super::{CoordinatorCounters, CoordinatorSettings, Effects, Timer, Timers, Turn};
 use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
 
 /// The parts of a coordinator that several of its duties use.
 pub(super) struct Shared<'c> {
     pub settings: &'c CoordinatorSettings,
     pub topology: &'c mut Topology,
     pub attempts: &'c mut Attempts,
+    pub catch_ups: &'c mut CatchUps,
     pub clock: &'c mut VersionClock,
     pub timers: &'c mut Timers,
     pub counters: &'c mut CoordinatorCounters,
@@ -41,18 +44,27 @@ impl Shared<'_> {
         true
     }
 
-    /// Merges an unrequested record. False if it is too far ahead of this node's clock: whoever
-    /// keeps it may send it again.
+    /// Merges an unrequested record, or follows the `lead` to it if that is a large collection. `None` if it is too
+    /// far ahead of this node's clock: whoever keeps it may send it again.
     pub(super) fn merge<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
         record: &Record<'_>,
+        lead: Lead,
         turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let taken = self.clock.observe(record.version, turn.now).is_ok();
-        if taken {
-            turn.store.merge(key, record, turn.now);
+    ) -> Option<Merged> {
+        self.clock.observe(record.version, turn.now).ok()?;
+        let merged = turn.store.merge(key, record, turn.now);
+        if merged == Merged::Behind {
+            self.catch_up(key, lead, turn.now);
         }
-        taken
+        Some(merged)
+    }
+
+    /// Has a newer version of a large collection fetched.
+    #[cold]
+    pub(super) fn catch_up(&mut self, key: Key<'_>, lead: Lead, now: Instant) {
+        self.catch_ups.follow(key, lead, now);
+        self.timers.bring_forward(Timer::CatchUps, now);
     }
 }

@@ -12,6 +12,7 @@ use super::super::link::Peer;
 use super::super::message::{Entry, OperationId};
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
+use super::leads::Lead;
 use super::operation::{Ending, Operation, Step, Task};
 use super::phase::Phase;
 use super::replicas::State;
@@ -20,6 +21,8 @@ use super::{Coordinator, Effects, Members, Turn};
 
 mod performing;
 mod replica;
+
+use performing::Performed;
 
 impl Coordinator {
     /// Most bytes of a transaction's requests.
@@ -57,17 +60,24 @@ impl Coordinator {
             let Some(transaction) = task.transaction.as_mut().filter(|_| is_awaited) else {
                 return Step::Wait;
             };
+            let mut is_behind = false;
             let are_taken = Entry::all(entries).all(|Entry { key, record, .. }| {
                 let Some((state, record)) = transaction.state_of(key).zip(record) else {
                     return false;
                 };
-                state.known = state.known.max(record.version);
-                this.clock.observe(record.version, turn.now).is_ok()
-                    && !matches!(
-                        turn.store.merge(key, &record, turn.now),
-                        Merged::TooLarge | Merged::NoMemory
-                    )
+                let lead = Lead::urgent(from, record.version);
+                match this.duties().shared.merge(key, &record, lead, turn) {
+                    None | Some(Merged::TooLarge | Merged::NoMemory) => return false,
+                    Some(Merged::Behind) => is_behind = true,
+                    Some(_) => state.known = state.known.max(record.version),
+                }
+                true
             });
+            if are_taken && is_behind {
+                // It is asked again when the collections are here.
+                read.replicas.on_reply(from.node, State::Unasked);
+                return Step::Wait;
+            }
             let state = match (are_taken, is_complete) {
                 (false, _) => State::Failed,
                 (true, true) => State::Answered(Version::NONE),
@@ -96,12 +106,14 @@ impl Coordinator {
         if !is_guarded {
             task.version = self.clock.next(turn.now);
         }
-        if !self.perform_steps(task, turn) {
-            return Step::End(Ending::Performed);
+        match self.perform_steps(task, turn) {
+            Performed::Written => {}
+            Performed::Answered => return Step::End(Ending::Performed),
+            Performed::Undone => return Step::Route,
         }
         let transaction = task.transaction.as_mut().expect("the caller has seen it");
         transaction.entries.clear();
-        for KeyState { key, known, is_written, .. } in &transaction.keys {
+        for KeyState { key, known, is_written, prior, draft, .. } in &transaction.keys {
             let (key, known) = (key.get(), *known);
             if *is_written {
                 self.revoke_leases(task.id, key, turn);
@@ -110,9 +122,15 @@ impl Coordinator {
                 continue;
             }
             let record = self.attempts.replicate(key, turn.store, turn.now).filter(|_| *is_written);
+            let record = record.zip(draft.as_ref()).map(|(record, it)| it.in_place_of(record));
             Entry { key, known, record }.write(&mut transaction.entries);
+            record.iter().for_each(|record| self.remember(key, record, turn.now));
             if *is_written {
                 self.attempts.begin(key, known, task.version);
+                if prior.as_ref().is_some_and(|prior| prior.get().is_large()) {
+                    // Its checkpoint has ended.
+                    self.attempts.expose(key);
+                }
             }
         }
         // Each key has a base of its own.

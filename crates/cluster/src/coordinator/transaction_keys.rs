@@ -1,5 +1,6 @@
 //! What an operation that is a transaction knows of its keys.
 
+use super::super::amendment::Draft;
 use super::super::message::{Entry, OperationId, TransactionMessage};
 use super::super::record::RecordBuf;
 use super::super::store::ReplicaStore;
@@ -29,7 +30,20 @@ pub(super) struct KeyState {
     pub known: Version,
     /// The record before the first step that may change it.
     pub prior: Option<RecordBuf>,
+    /// What those steps have done, if it is a collection.
+    pub draft: Option<Draft>,
     pub is_written: bool,
+    /// Whether no step names it: a program has asked for it.
+    pub is_discovered: bool,
+    /// Whether the last attempt has performed anything on it.
+    pub is_used: bool,
+}
+
+impl KeyState {
+    pub(super) fn new(key: KeyBuf) -> Self {
+        let (known, prior, draft) = (Version::NONE, None, None);
+        Self { key, known, prior, draft, is_written: false, is_discovered: false, is_used: false }
+    }
 }
 
 impl Transaction {
@@ -45,8 +59,7 @@ impl Transaction {
         }
         keys.sort_unstable();
         keys.dedup();
-        let state = |key| KeyState { key, known: Version::NONE, prior: None, is_written: false };
-        let keys: Vec<_> = keys.into_iter().map(state).collect();
+        let keys: Vec<_> = keys.into_iter().map(KeyState::new).collect();
         let entries = Vec::new();
         (keys.len() <= STEPS_MAX).then(|| Box::new(Self { keys, entries, promised_in: 0 }))
     }
@@ -59,10 +72,14 @@ impl Transaction {
 
     /// What is known of one of its keys.
     pub(super) fn state_of(&mut self, key: Key<'_>) -> Option<&mut KeyState> {
-        let found = self.keys.binary_search_by(|state| {
+        self.place_of(key).ok().map(|at| &mut self.keys[at])
+    }
+
+    /// Where a key is among its keys, or else would be.
+    pub(super) fn place_of(&self, key: Key<'_>) -> Result<usize, usize> {
+        self.keys.binary_search_by(|state| {
             (state.key.database, &state.key.bytes[..]).cmp(&(key.database, key.bytes))
-        });
-        found.ok().map(|at| &mut self.keys[at])
+        })
     }
 
     /// Bytes of what replicas are sent.
@@ -122,6 +139,7 @@ impl Transaction {
     ) {
         let priors =
             || self.keys.iter().filter_map(|state| Some((state.key.get(), state.prior.as_ref()?)));
+        turn.store.end_checkpoints(true, turn.now);
         for (key, _) in priors() {
             turn.store.roll_back(key, version, None, turn.now);
         }
@@ -132,6 +150,6 @@ impl Transaction {
 
     /// It has been answered, and will not be undone.
     pub(super) fn release(&mut self) {
-        self.keys.iter_mut().for_each(|state| state.prior = None);
+        self.keys.iter_mut().for_each(|state| (state.prior, state.draft) = (None, None));
     }
 }

@@ -8,14 +8,16 @@
 //! not both may be acknowledged. Its version is the one that its read quorum promised. A replica
 //! counts if it applied the write, which needs that it held nothing but the base, or if it holds
 //! something newer that was computed from the write. Anything else, older or newer, is a conflict:
-//! if no other core holds the write, it is undone and computed again.
+//! if no other core holds the write, it is undone and computed again. A large collection cannot be given back
+//! what it was a round trip ago, so then the outcome is unknown.
 
 use arrayvec::ArrayVec;
 
+use super::super::amendment::Draft;
 use super::super::identity::{Boot, NodeKey};
 use super::super::link::{Peer, PeerBuffer};
 use super::super::message::{Message, OperationId, WriteOutcome};
-use super::super::record::Record;
+use super::super::record::{Record, RecordBuf};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::congested::Sent;
@@ -100,16 +102,37 @@ impl Coordinator {
             "a write is newer than all before"
         );
         self.execute(task, version, turn);
-        if turn.held_version(task.key.get()) != version {
+        let Some(written) = turn.held(task.key.get()).filter(|it| it.version == version) else {
             return Step::End(Ending::Performed);
-        }
+        };
         if let Some(base) = base {
             self.attempts.begin(task.key.get(), base, version);
+            if task.prior.get().is_large() {
+                self.attempts.expose(task.key.get());
+            }
+            if written.is_large {
+                self.remember_own(task, turn);
+            }
         }
         assert!(version >= task.version, "a repeated write has a newer version");
         task.version = version;
         self.revoke_leases(task.id, task.key.get(), turn);
         self.begin_write(operation, base, members, turn)
+    }
+
+    /// Keeps the amendment of the request that has just left a large collection.
+    fn remember_own<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let request = codec::decode_request(&task.request).expect("checked at first");
+        let (key, prior) = (task.key.get(), task.prior.get());
+        let mut draft = Draft::new(prior.version);
+        draft.add((&request.operation, &task.response), prior.is_collection(), turn.store);
+        if let Some(written) = self.attempts.replicate(key, turn.store, turn.now) {
+            self.remember(key, &draft.in_place_of(written), turn.now);
+        }
     }
 
     /// Starts sending the other `members` what was written here, computed from `base` if it is guarded.
@@ -229,9 +252,15 @@ impl Coordinator {
         let mut unreached = ArrayVec::<NodeKey, REPLICAS_MAX>::new();
         let Turn { now, store, effects } = turn;
         let record = self.attempts.replicate(task.key.get(), *store, *now);
-        let payload = match &task.transaction {
-            Some(transaction) => Some(Payload::Transaction(transaction)),
-            None => record.filter(|it| self.follows(it.version, task, write)).map(Payload::Record),
+        let held = record.map_or(Version::NONE, |record| record.version);
+        let is_large = record.is_some_and(|record| record.is_large());
+        let amendment = is_large.then(|| self.history.get(task.key.get(), write.version));
+        let amendment = amendment.flatten().map(|amendment| RecordBuf::copied(&amendment));
+        let payload = match (&task.transaction, &amendment) {
+            (Some(transaction), _) => Some(Payload::Transaction(transaction)),
+            _ if !self.follows([held; 2], task, write) => None,
+            (None, Some(amendment)) => Some(Payload::Record(amendment.get())),
+            (None, None) => record.map(Payload::Record),
         };
         for at in 0..write.replicas.len() {
             let Replica { node, boot, state } = write.replicas.at(at);
@@ -380,11 +409,15 @@ impl Coordinator {
         }
     }
 
-    /// Whether version `held` includes the write: it is that write, or was computed here from it.
-    fn follows(&self, held: Version, task: &Task, write: &Write) -> bool {
-        let computed = || self.attempts.follows(task.key.get(), held, write.version);
+    /// Whether `version` includes the write: it is that write, or was computed here from it. `held` is here now.
+    fn follows(&self, [version, held]: [Version; 2], task: &Task, write: &Write) -> bool {
+        let computed = || {
+            self.attempts.follows(task.key.get(), version, write.version)
+                || self.history.leads(task.key.get(), [write.version, version, held])
+        };
         // One key says nothing about the others of a transaction.
-        task.transaction.is_none() && (held == write.version || write.base.is_some() && computed())
+        task.transaction.is_none()
+            && (version == write.version || write.base.is_some() && computed())
     }
 
     /// The write is decided. Returns whether it was an attempt that nobody had seen.
@@ -431,16 +464,21 @@ impl Coordinator {
                 WriteOutcome::Superseded(version) | WriteOutcome::Conflict(version)
                     if this.clock.observe(version, turn.now).is_ok() =>
                 {
+                    let held = turn.held_version(task.key.get());
                     State::Answered(match outcome {
                         WriteOutcome::Conflict(_) => Ack::Conflict,
-                        _ if this.follows(version, task, write) => Ack::Applied,
+                        _ if this.follows([version, held], task, write) => Ack::Applied,
                         _ => Ack::Superseded,
                     })
                 }
                 // No newer version could be issued, however often it is repeated.
                 WriteOutcome::Superseded(_) | WriteOutcome::Conflict(_) => State::Failed,
+                // Nobody waits for it to catch up.
+                WriteOutcome::Behind if task.answered => State::Answered(Ack::Unreached),
                 // Sent again at the next check, when views may agree.
-                WriteOutcome::NotReady | WriteOutcome::OtherView(_) => State::Unasked,
+                WriteOutcome::NotReady | WriteOutcome::OtherView(_) | WriteOutcome::Behind => {
+                    State::Unasked
+                }
                 WriteOutcome::TooLarge | WriteOutcome::NoMemory | WriteOutcome::ClockAhead => {
                     State::Failed
                 }

@@ -24,6 +24,8 @@ pub enum WriteOutcome {
     NoMemory,
     /// The version is too far in the replica's future.
     ClockAhead,
+    /// The replica lacks the version of a large collection on which it was made, and is catching up.
+    Behind,
 }
 
 /// What a replica knows about a key.
@@ -77,6 +79,7 @@ impl WriteOutcome {
             WriteOutcome::TooLarge => (5, 0),
             WriteOutcome::NoMemory => (6, 0),
             WriteOutcome::ClockAhead => (7, 0),
+            WriteOutcome::Behind => (8, 0),
         };
         out.put_u8(code);
         if matches!(code, 1 | 2 | 4) {
@@ -94,6 +97,7 @@ impl WriteOutcome {
             5 => WriteOutcome::TooLarge,
             6 => WriteOutcome::NoMemory,
             7 => WriteOutcome::ClockAhead,
+            8 => WriteOutcome::Behind,
             _ => return Err(CodecError::Unknown),
         })
     }

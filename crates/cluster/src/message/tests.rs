@@ -10,6 +10,7 @@ use ringlane_types::request::{Delete, Get, Operation, Request};
 fn all() -> Vec<Message<'static>> {
     let operation = OperationId(77);
     let live = Live {
+        form: crate::record::Form::STRING,
         deadline: Deadline::from_millis(5),
         flags: 6,
         marks: 7,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{ShardStore, enable_tombstones};
-use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
+use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster::store::{Merged, ReplicaStore};
 use ringlane_cluster::version::Version;
 use ringlane_shard::Shard;
@@ -542,6 +542,7 @@ fn a_pinned_item_stays_readable_under_its_tombstone() {
     bench.shard.unpin(item);
     bench.shard.check_invariants();
     let live = Live {
+        form: Form::STRING,
         deadline: Deadline::NEVER,
         flags: 3,
         marks: 255,

@@ -60,9 +60,14 @@ impl LongCall {
 
 impl Shard {
     /// From now on, long commands on collections come back undone if they have an allowance, marked with
-    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES).
+    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES). A shard with records performs them at once.
     pub fn put_off_long_calls(&mut self) {
-        self.collections.puts_off_long = true;
+        self.collections.puts_off_long = !self.has_tombstones();
+    }
+
+    /// Takes that back.
+    pub(crate) fn perform_long_calls(&mut self) {
+        self.collections.puts_off_long = false;
     }
 
     /// Records a command in the journal after its last slice.

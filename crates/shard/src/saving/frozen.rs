@@ -19,9 +19,9 @@ use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
 /// What is left to write of it.
-pub(super) struct Frozen {
+pub(crate) struct Frozen {
     /// The number of its chain; `None` once its item has gone.
-    pub(super) chain: Option<u32>,
+    pub(crate) chain: Option<u32>,
     /// What its next record says.
     saved: SavedItem,
     /// Its blocks, with the bytes of their elements.
@@ -33,7 +33,7 @@ pub(super) struct Frozen {
 
 impl Shard {
     /// Freezes the collection in this chain.
-    pub(super) fn freeze(&self, head: &Head, chain: u32, now: Instant) -> Frozen {
+    pub(crate) fn freeze(&self, head: &Head, chain: u32, now: Instant) -> Frozen {
         let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
         let blocks = collection.element_blocks();
         let hasher = self.hash_secret.table_hasher();
@@ -56,15 +56,8 @@ impl Shard {
         let (mut saved, start) = (frozen.saved, out.len());
         saved.put(key, out, |out| {
             while out.len() - start < PART_BYTES
-                && let Some((block, bytes)) = frozen.blocks.next()
-            {
-                frozen.settled.insert(block.0);
-                let copy = frozen.copies.remove(&block.0);
-                let start = item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES;
-                let elements =
-                    &copy.as_deref().unwrap_or(&self.slab.memory()[start..])[..bytes as usize];
-                Collection::show_block(saved.value_type, elements, |it| put_element(it, out));
-            }
+                && self.show_frozen_block(frozen, |it| put_element(it, out))
+            {}
             frozen.blocks.len() == 0
         });
         (saved.is_last, frozen.saved.is_first) = (frozen.blocks.len() == 0, false);
@@ -72,20 +65,47 @@ impl Shard {
         !saved.is_last
     }
 
+    /// Shows the strings of its next block. False if no other follows.
+    pub(crate) fn show_frozen_block(&self, frozen: &mut Frozen, show: impl FnMut(&[u8])) -> bool {
+        let Some((block, bytes)) = frozen.blocks.next() else { return false };
+        frozen.settled.insert(block.0);
+        let copy = frozen.copies.remove(&block.0);
+        let start = item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES;
+        let elements = &copy.as_deref().unwrap_or(&self.slab.memory()[start..])[..bytes as usize];
+        Collection::show_block(frozen.saved.value_type, elements, show);
+        frozen.blocks.len() > 0
+    }
+
     /// Notes that a block of the collection in the item `owner` is about to change or go, or `is_new`.
     #[cold]
     #[inline(never)]
     pub(crate) fn preserve_block(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
+        self.preserve_for_exports(owner, block, is_new);
+        self.preserve_for_checkpoint(owner, block, is_new);
         let Some(mut saving) = self.saving.take() else { return };
+        if let Some(frozen) = saving.frozen() {
+            self.preserve_frozen(frozen, owner, block, is_new);
+        }
+        self.saving = Some(saving);
+    }
+
+    /// The same for one who needs it as it was.
+    pub(crate) fn preserve_frozen(
+        &self,
+        frozen: &mut Frozen,
+        owner: ItemRef,
+        block: BlockId,
+        is_new: bool,
+    ) {
         let memory = self.slab.memory();
-        if let Some(frozen) = saving.frozen().filter(|it| it.chain.is_some() && owner != ItemRef(0))
+        if frozen.chain.is_some()
+            && owner != ItemRef(0)
             && frozen.chain == Head::read(memory, owner).chain(memory)
             && frozen.settled.insert(block.0)
             && !is_new
         {
             frozen.copies.insert(block.0, self.block(block).into());
         }
-        self.saving = Some(saving);
     }
 
     fn block(&self, block: BlockId) -> &[u8] {

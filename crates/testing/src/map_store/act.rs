@@ -1,6 +1,6 @@
 //! One client's request on one record, as plainly as the rules can be written.
 
-use ringlane_cluster::record::{Content, Live, Record, RecordBuf};
+use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf};
 use ringlane_cluster::version::Version;
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, run};
 use ringlane_types::call::{Call, Function};
@@ -96,6 +96,7 @@ impl Act<'_> {
             (None, Some(vivify)) => {
                 let bits = Marks::WON_BIT | binary_key(vivify.binary_key);
                 let live = Live {
+                    form: Form::STRING,
                     deadline: vivify.deadline,
                     flags: 0,
                     marks: bits,
@@ -171,6 +172,7 @@ impl Act<'_> {
             return self.answer(&refusal);
         }
         let mut new = Live {
+            form: Form::STRING,
             deadline: store.vivify.filter(|_| joins).unwrap_or(store.deadline),
             flags: store.flags,
             marks: binary_key(store.binary_key),
@@ -227,7 +229,14 @@ impl Act<'_> {
             (Change::Expire(deadline), Some(live)) => self.change(Live { deadline, ..live }),
             (Change::Replace { flags, deadline }, _) => {
                 let value = Value::Whole(new_value(call, &scratch));
-                self.change(Live { deadline, flags, marks: 0, token: None, value });
+                self.change(Live {
+                    deadline,
+                    flags,
+                    marks: 0,
+                    token: None,
+                    form: Form::STRING,
+                    value,
+                });
             }
             (Change::Overwrite { at }, live) => {
                 let live = live.expect("a part of it is overwritten");
@@ -248,7 +257,14 @@ impl Act<'_> {
         if let Some(flags) = delete.empty {
             let deadline = delete.deadline.unwrap_or(Deadline::NEVER);
             let marks = live.marks & Marks::BINARY_KEY_BIT | stale;
-            self.change(Live { deadline, flags, marks, token: None, value: NOTHING });
+            self.change(Live {
+                deadline,
+                flags,
+                marks,
+                token: None,
+                form: Form::STRING,
+                value: NOTHING,
+            });
         } else if delete.invalidate {
             let deadline = delete.deadline.unwrap_or(live.deadline);
             let marks = live.marks & !Marks::WON_BIT | stale;
@@ -264,7 +280,14 @@ impl Act<'_> {
             (None, None) => return self.answer(&Response::NotFound),
             (None, Some((initial, deadline))) => {
                 let marks = binary_key(arithmetic.binary_key);
-                let live = Live { deadline, flags: 0, marks, token: None, value: NOTHING };
+                let live = Live {
+                    form: Form::STRING,
+                    deadline,
+                    flags: 0,
+                    marks,
+                    token: None,
+                    value: NOTHING,
+                };
                 (initial, Live { deadline: Deadline::NEVER, ..live }, live)
             }
             (Some(live), _) => {

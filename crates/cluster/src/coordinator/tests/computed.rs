@@ -86,6 +86,7 @@ fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
 
     let version = bench.coordinator.next_version(NOW);
     let stale = Live {
+        form: crate::record::Form::STRING,
         deadline: Deadline::NEVER,
         flags: 0,
         marks: Marks::STALE_BIT,

@@ -1,7 +1,8 @@
 //! A replica's side of transactions: it promises for all keys or none, and applies all records or none.
 
 use super::super::replica::{reply_read, reply_write};
-use super::{Coordinator, Effects, Merged, Peer, ReplicaStore, Turn, Version};
+use super::{Coordinator, Effects, Lead, Peer, ReplicaStore, Turn, Version};
+use crate::amendment::SentAmendment;
 use crate::message::{Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome};
 
 impl Coordinator {
@@ -38,7 +39,7 @@ impl Coordinator {
                 } else if self.fetch_ahead(keys(entries), turn) {
                     WriteOutcome::NotReady
                 } else {
-                    self.take_transaction(entries, version, is_promised, turn)
+                    self.take_transaction((from, entries), version, is_promised, turn)
                 };
                 reply_write(from, operation, outcome, turn);
             }
@@ -79,7 +80,7 @@ impl Coordinator {
     /// outlast their view, so this holds only if the transaction `is_promised` in the present one.
     fn take_transaction<S: ReplicaStore, O: Effects>(
         &mut self,
-        entries: &[u8],
+        (from, entries): (Peer, &[u8]),
         version: Version,
         is_promised: bool,
         turn: &mut Turn<'_, S, O>,
@@ -99,14 +100,38 @@ impl Coordinator {
                 return WriteOutcome::Conflict(promised);
             }
         }
+        if self.catches_up_with((from, entries), turn) {
+            return WriteOutcome::Behind;
+        }
         let mut outcome = WriteOutcome::Applied;
         for Entry { key, record, .. } in Entry::all(entries) {
-            match record.map(|record| turn.store.merge(key, &record, turn.now)) {
-                Some(Merged::TooLarge) => outcome = WriteOutcome::TooLarge,
-                Some(Merged::NoMemory) => outcome = WriteOutcome::NoMemory,
-                _ => {}
+            match record.map(|record| self.store_write((from, key), &record, turn)) {
+                None | Some(WriteOutcome::Applied | WriteOutcome::Superseded(_)) => {}
+                Some(failure) => outcome = failure,
             }
         }
         outcome
+    }
+
+    /// Begins to catch up with the large collections among `entries` that cannot be made of those here. Returns
+    /// whether there are any.
+    fn catches_up_with<S: ReplicaStore, O: Effects>(
+        &mut self,
+        (from, entries): (Peer, &[u8]),
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let mut is_behind = false;
+        for Entry { key, record, .. } in Entry::all(entries) {
+            let Some(record) = record.map(|record| record.at(turn.now)) else { continue };
+            let held = turn.store.read(key, turn.now);
+            let lacks =
+                SentAmendment::of(&record).map_or(record.is_large(), |it| !it.fits(held.as_ref()));
+            let newest = held.map_or(Version::NONE, |held| held.version);
+            if lacks && record.version > newest.max(self.vouched.flushed.upto(key.database)) {
+                self.duties().shared.catch_up(key, Lead::urgent(from, record.version), turn.now);
+                is_behind = true;
+            }
+        }
+        is_behind
     }
 }

@@ -1,0 +1,271 @@
+//! Catching up: this core has heard of a version of a large collection that it cannot make of its own.
+//!
+//! Reads, repairs, hints, comparisons and range transfers carry only the version of such a collection. Whoever finds
+//! that newer than its own asks the sender, one answer at a time (`exports`). It gets the amendments that it lacks, if
+//! they are still known; else the collection as it is at that moment, in pieces, and then the amendments since.
+//!
+//! ```text
+//! Want (held) -> Records (amendments) -> Want (held) -> ...
+//! Want (held) -> Piece 0 -> Want 1 -> ... -> last Piece -> Want (its version) -> Records -> ...
+//! ```
+//!
+//! What arrives is merged like a repair, and acknowledges nothing: a write is sent again and judged as usual.
+//! Refused: pushing the pieces, which takes a second kind of flow control beside the receiver's pace.
+
+use std::time::Duration;
+
+use super::super::link::Peer;
+use super::super::message::{CollectionMessage, Message};
+use super::super::record::Record;
+use super::super::store::{Merged, ReplicaStore};
+use super::super::version::Version;
+use super::duties::Duties;
+use super::leads::{ASK_AGAIN_AFTER, CatchUp, Lead, PATIENCE, RUNNING_MAX, URGENT_MAX};
+use super::operation::Operation;
+use super::phase::Phase;
+use super::range_transfer::Arrival;
+use super::replicas::{Replicas, State};
+use super::{Coordinator, Effects, Timer, Turn};
+use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
+
+/// A source that has sent no piece yet is given up sooner.
+const FIRST_PATIENCE: Duration = Duration::from_secs(1);
+/// A collection that has found no memory is left alone for this long.
+const REST: Duration = Duration::from_secs(10);
+
+/// How a catch-up goes on after an answer.
+enum Next {
+    Piece,
+    Anew,
+    /// The source has nothing more.
+    Done,
+    /// It cannot be stored.
+    Rest,
+}
+
+impl Coordinator {
+    /// Handles a message of a catch-up.
+    #[cold]
+    pub(super) fn collection_message<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let message = match CollectionMessage::read(bytes) {
+            Ok(CollectionMessage::Want { ticket, piece, held, key }) => {
+                return self.send_wanted((from, ticket), piece, (key, held), turn);
+            }
+            Ok(message) => message,
+            Err(_) => return self.counters.malformed += 1,
+        };
+        let is_answered = |it: &CatchUp| {
+            it.lead.source == from
+                && match message {
+                    CollectionMessage::Piece { ticket, piece, .. } => {
+                        (ticket, piece) == (it.ticket, it.piece)
+                    }
+                    CollectionMessage::Records { ticket, .. } => ticket == it.ticket,
+                    CollectionMessage::Want { .. } => false,
+                }
+        };
+        let Some(at) = self.catch_ups.running.iter().position(is_answered) else { return };
+        let mut catch_up = self.catch_ups.running.swap_remove(at);
+        catch_up.heard_at = turn.now;
+        self.counters.caught_up_bytes += bytes.len() as u64;
+        let next = match message {
+            CollectionMessage::Piece { is_last, content, record, .. } => {
+                self.take_piece(&mut catch_up, (&record, content, is_last), turn)
+            }
+            CollectionMessage::Records { has_more, records, .. } => {
+                self.take_records(&mut catch_up, (records, has_more), turn)
+            }
+            CollectionMessage::Want { .. } => unreachable!("it is no answer"),
+        };
+        self.go_on(catch_up, next, bytes.len(), turn);
+    }
+
+    fn take_piece<S: ReplicaStore, O: Effects>(
+        &mut self,
+        catch_up: &mut CatchUp,
+        (record, content, is_last): (&Record<'_>, &[u8], bool),
+        turn: &mut Turn<'_, S, O>,
+    ) -> Next {
+        let key = catch_up.key.get();
+        if self.clock.observe(record.version, turn.now).is_err() {
+            return Next::Rest;
+        }
+        if turn.held_version(key) >= record.version {
+            catch_up.needs_whole = false;
+            return Next::Anew;
+        }
+        let Some(import) = turn.store.import(key, catch_up.import, content, turn.now) else {
+            return Next::Rest;
+        };
+        catch_up.import = Some(import);
+        if !is_last {
+            return Next::Piece;
+        }
+        catch_up.needs_whole = false;
+        self.counters.collections_copied += 1;
+        match turn.store.merge_imported(key, import, record, turn.now) {
+            Merged::Stored | Merged::Same => Next::Anew,
+            // It is flushed here, which the source does not know yet.
+            Merged::Older(_) if record.version >= catch_up.lead.version => Next::Done,
+            Merged::Older(_) => Next::Anew,
+            Merged::TooLarge | Merged::NoMemory | Merged::Behind => Next::Rest,
+        }
+    }
+
+    fn take_records<S: ReplicaStore, O: Effects>(
+        &mut self,
+        catch_up: &mut CatchUp,
+        (records, has_more): (&[u8], bool),
+        turn: &mut Turn<'_, S, O>,
+    ) -> Next {
+        let key = catch_up.key.get();
+        for record in CollectionMessage::records(records) {
+            if self.clock.observe(record.version, turn.now).is_err() {
+                return Next::Rest;
+            }
+            match turn.store.merge(key, &record, turn.now) {
+                Merged::Stored => self.remember(key, &record, turn.now),
+                Merged::Same | Merged::Older(_) => {}
+                Merged::TooLarge | Merged::NoMemory => return Next::Rest,
+                Merged::Behind => {
+                    catch_up.needs_whole = true;
+                    return Next::Anew;
+                }
+            }
+        }
+        // The source may have got more since it answered.
+        let lacks = catch_up.lead.version > catch_up.asked_for.max(turn.held_version(key));
+        if has_more || lacks { Next::Anew } else { Next::Done }
+    }
+
+    /// Asks the next question, or ends the catch-up, and tells those who wait for its key.
+    fn go_on<S: ReplicaStore, O: Effects>(
+        &mut self,
+        mut catch_up: CatchUp,
+        next: Next,
+        bytes: usize,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let (key, lead) = (catch_up.key.clone(), catch_up.lead);
+        if let Next::Piece = next {
+            catch_up.piece += 1;
+        } else {
+            catch_up.import.take().into_iter().for_each(|import| turn.store.abandon(import));
+            (catch_up.ticket, catch_up.piece) = (0, 0);
+        }
+        let is_over = matches!(next, Next::Done | Next::Rest);
+        if !is_over {
+            self.ask_source(&mut catch_up, turn);
+            self.catch_ups.running.push(catch_up);
+        } else if lead.hint != 0
+            && let Some(out) = turn.effects.buffer_for(lead.source)
+        {
+            Message::Merged { ticket: lead.hint }.write(out);
+        }
+        if let Next::Rest = next {
+            let resting = &mut self.catch_ups.resting;
+            resting.pop_front_if(|(_, until)| *until <= turn.now);
+            resting.truncate(4 * URGENT_MAX);
+            resting.push_back((key.clone(), turn.now.after(REST)));
+        }
+        let Duties { transfers, mut shared, .. } = self.duties();
+        let arrival = Arrival { key: key.get(), bytes, ended: is_over.then_some(lead) };
+        transfers.on_arrival(arrival, &mut shared, turn);
+        if lead.is_urgent && !matches!(next, Next::Piece) {
+            let waits = |operation: &Operation| {
+                matches!(operation.phase, Phase::Reading(_) | Phase::Fetching(_))
+                    && operation.task.keys().any(|other| other == key.get())
+            };
+            self.recheck(waits, turn);
+        }
+        self.timers.bring_forward(Timer::CatchUps, turn.now);
+    }
+
+    fn ask_source<S: ReplicaStore, O: Effects>(
+        &mut self,
+        catch_up: &mut CatchUp,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if catch_up.ticket == 0 {
+            (catch_up.ticket, catch_up.asked_for) =
+                (self.clock.next(turn.now).0, catch_up.lead.version);
+        }
+        catch_up.due = turn.now.after(ASK_AGAIN_AFTER);
+        let (key, CatchUp { ticket, piece, .. }) = (catch_up.key.get(), &*catch_up);
+        let held = if catch_up.needs_whole { Version::NONE } else { turn.held_version(key) };
+        if let Some(out) = turn.effects.buffer_for(catch_up.lead.source) {
+            CollectionMessage::Want { ticket: *ticket, piece: *piece, held, key }.write(out);
+        }
+    }
+
+    /// Begins catch-ups, asks again, and gives up those whose other side is silent.
+    pub(super) fn run_catch_ups<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        if !self.timers.is_due(Timer::CatchUps, turn.now) {
+            return;
+        }
+        let now = turn.now;
+        let is_lost = |it: &mut CatchUp| {
+            let patience = if it.piece == 0 { FIRST_PATIENCE } else { PATIENCE };
+            !self.topology.peers.is_present(it.lead.source.node)
+                || now.since(it.heard_at) > patience
+        };
+        let lost = self.catch_ups.running.extract_if(.., is_lost);
+        lost.filter_map(|it| it.import).for_each(|import| turn.store.abandon(import));
+        while self.catch_ups.running.len() < RUNNING_MAX
+            && let Some(key) = self.catch_ups.order.pop_front()
+        {
+            let lead = self.catch_ups.waiting.remove(key.get()).expect("it waits");
+            if turn.held_version(key.get()) < lead.version {
+                self.catch_ups.follow(key.get(), lead, now);
+            }
+        }
+        let mut running = std::mem::take(&mut self.catch_ups.running);
+        running.iter_mut().filter(|it| it.due <= now).for_each(|it| self.ask_source(it, turn));
+        let due = running.iter().map(|it| it.due).chain(self.end_idle_exports(turn)).min();
+        self.catch_ups.running = running;
+        self.timers.set(Timer::CatchUps, due);
+    }
+
+    /// Replicas whose newer version has arrived have answered. They are asked again if it is not on its way any more.
+    pub(super) fn note_arrivals<S: ReplicaStore, O: Effects>(
+        &self,
+        key: Key<'_>,
+        replicas: &mut Replicas<Version>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        for replica in replicas.iter_mut() {
+            let State::Arriving(version) = replica.state else { continue };
+            if turn.held_version(key) >= version {
+                replica.state = State::Answered(version);
+            } else if !self.catch_ups.has(key) {
+                replica.state = State::Unasked;
+            }
+        }
+    }
+
+    /// The state of a replica that has answered with a version that has to be caught up with.
+    pub(super) fn await_arrival(
+        &mut self,
+        key: Key<'_>,
+        lead: Lead,
+        now: Instant,
+    ) -> State<Version> {
+        self.duties().shared.catch_up(key, lead, now);
+        match self.catch_ups.has(key) {
+            true => State::Arriving(lead.version),
+            false if self.catch_ups.is_resting(key, now) => State::Failed,
+            false => State::Unasked,
+        }
+    }
+
+    /// Large collections that this core is catching up with, and the bytes of the amendments that it keeps.
+    pub fn catch_up_figures(&self) -> (usize, usize) {
+        (self.catch_ups.len(), self.history.bytes())
+    }
+}

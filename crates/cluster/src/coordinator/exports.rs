@@ -1,0 +1,172 @@
+//! The giving side of a catch-up: amendments from the history, or else the collection in pieces.
+
+use super::super::link::Peer;
+use super::super::message::CollectionMessage;
+use super::super::record::{Record, RecordBuf};
+use super::super::store::ReplicaStore;
+use super::super::version::Version;
+use super::leads::PATIENCE;
+use super::{Coordinator, Effects, Timer, Turn};
+use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::time::Instant;
+
+/// Collections that are sent at a time. Who asks for a further one asks again.
+const EXPORTS_MAX: usize = 8;
+/// Amendments in one answer: repeating them takes a part of a turn.
+const AMENDMENTS_MAX: usize = 256;
+/// The history has this part of the memory for operations, and all of it while a collection is sent: its receiver
+/// will need all that happens meanwhile.
+const HISTORY_PART: usize = 8;
+
+/// Who has asked, under which ticket.
+type Asker = (Peer, u64);
+
+/// A collection that is being sent.
+#[derive(Debug)]
+struct Export {
+    asker: Asker,
+    key: KeyBuf,
+    /// The store's number for it.
+    number: u64,
+    record: RecordBuf,
+    /// How many pieces have been made, and the last one, which may be asked for again.
+    pieces: u32,
+    content: Vec<u8>,
+    asked_at: Instant,
+}
+
+/// The exports of one core.
+#[derive(Debug, Default)]
+pub(super) struct Exports {
+    running: Vec<Export>,
+    /// Until when somebody may ask for what has happened during one.
+    needs_history_until: Instant,
+}
+
+impl Coordinator {
+    /// Keeps `record`, which was just stored, if it is an amendment.
+    pub(super) fn remember(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) {
+        let part = if self.exports.needs_history_until > now { 1 } else { HISTORY_PART };
+        self.history.add(key, record, self.settings.operation_bytes_max / part);
+    }
+
+    /// Answers a core that holds version `held` of `key`, or all before `piece` of a copy.
+    pub(super) fn send_wanted<S: ReplicaStore, O: Effects>(
+        &mut self,
+        asker: Asker,
+        piece: u32,
+        (key, held): (Key<'_>, Version),
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let is_replaced =
+            |it: &mut Export| it.asker.0 == asker.0 && it.asker.1 < asker.1 && it.key.get() == key;
+        let replaced = self.exports.running.extract_if(.., is_replaced);
+        replaced.for_each(|export| turn.store.abandon(export.number));
+        if let Some(at) = self.exports.running.iter().position(|it| it.asker == asker) {
+            return self.send_piece(at, piece, turn);
+        }
+        if piece > 0 {
+            return send_records(asker, true, b"", turn);
+        }
+        let record = self.attempts.disclose(key, turn.store, turn.now);
+        let (mut records, mut has_more) = (Vec::new(), false);
+        match record.filter(|record| record.version > held) {
+            None => {}
+            Some(record) if !record.is_large() => {
+                CollectionMessage::add_record(&record, &mut records);
+            }
+            Some(record) => {
+                let record = RecordBuf::copied(&record);
+                let Some(amendments) = self.history.between(key, held, record.version()) else {
+                    return self.begin_export(asker, key, record, turn);
+                };
+                for (count, amendment) in amendments.enumerate() {
+                    // As a short message it is not overtaken by the writes that follow it.
+                    let bytes = records.len() + amendment.value_bytes();
+                    has_more = count == AMENDMENTS_MAX
+                        || count > 0 && bytes > self.settings.long_bytes * 7 / 8;
+                    if has_more {
+                        break;
+                    }
+                    CollectionMessage::add_record(&amendment, &mut records);
+                }
+            }
+        }
+        if has_more && self.exports.needs_history_until > turn.now {
+            self.exports.needs_history_until = turn.now.after(PATIENCE);
+        }
+        send_records(asker, has_more, &records, turn);
+    }
+
+    fn begin_export<S: ReplicaStore, O: Effects>(
+        &mut self,
+        asker: Asker,
+        key: Key<'_>,
+        record: RecordBuf,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let running = &mut self.exports.running;
+        if running.len() < EXPORTS_MAX
+            && let Some(number) = turn.store.begin_export(key, turn.now)
+        {
+            let (key, content, asked_at) = (key.into(), Vec::new(), turn.now);
+            running.push(Export { asker, key, number, record, pieces: 0, content, asked_at });
+            self.timers.bring_forward(Timer::CatchUps, turn.now.after(PATIENCE));
+            self.send_piece(self.exports.running.len() - 1, 0, turn);
+        }
+    }
+
+    /// Sends the next piece of an export, or the last one again.
+    fn send_piece<S: ReplicaStore, O: Effects>(
+        &mut self,
+        at: usize,
+        piece: u32,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let export = &mut self.exports.running[at];
+        let ((to, ticket), mut is_last) = (export.asker, false);
+        if piece == export.pieces {
+            export.content.clear();
+            let bytes = 2 * self.settings.long_bytes;
+            let Some(has_more) = turn.store.export(export.number, bytes, &mut export.content)
+            else {
+                self.exports.running.swap_remove(at);
+                return send_records((to, ticket), true, b"", turn);
+            };
+            (export.pieces, is_last) = (piece + 1, !has_more);
+        } else if piece != export.pieces - 1 {
+            return;
+        }
+        export.asked_at = turn.now;
+        self.exports.needs_history_until = turn.now.after(PATIENCE);
+        if let Some(out) = turn.effects.buffer_for(to) {
+            let (content, record) = (&export.content[..], export.record.get());
+            CollectionMessage::Piece { ticket, piece, is_last, content, record }.write(out);
+        }
+        if is_last {
+            self.exports.running.swap_remove(at);
+        }
+    }
+
+    /// Ends the exports for which nobody asks any more. Returns when to look again.
+    pub(super) fn end_idle_exports<S: ReplicaStore, O: Effects>(
+        &mut self,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<Instant> {
+        let (running, now) = (&mut self.exports.running, turn.now);
+        let idle = running.extract_if(.., |export| export.asked_at.after(PATIENCE) <= now);
+        idle.for_each(|export| turn.store.abandon(export.number));
+        running.iter().map(|export| export.asked_at.after(PATIENCE)).min()
+    }
+}
+
+fn send_records<S, O: Effects>(
+    (to, ticket): Asker,
+    has_more: bool,
+    records: &[u8],
+    turn: &mut Turn<'_, S, O>,
+) {
+    if let Some(out) = turn.effects.buffer_for(to) {
+        CollectionMessage::Records { ticket, has_more, records }.write(out);
+    }
+}

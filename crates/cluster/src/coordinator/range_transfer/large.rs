@@ -1,0 +1,93 @@
+//! The large collections of a range transfer: a part only names them, and the next is asked for when they are here.
+
+use super::super::leads::Lead;
+use super::{Effects, Peer, Pull, RangeTransfers, ReplicaStore, Shared, Turn};
+use crate::version::Version;
+use ringlane_types::key::{Key, KeyBuf};
+
+/// The collections that a pull waits for, each with the version that its part has named.
+pub(super) type Awaited = Vec<(KeyBuf, Version)>;
+
+/// An answer in a catch-up.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::coordinator) struct Arrival<'k> {
+    pub key: Key<'k>,
+    pub bytes: usize,
+    /// What it has followed, if nothing more can be had of that.
+    pub ended: Option<Lead>,
+}
+
+impl Pull {
+    fn source(&self) -> Peer {
+        Peer { node: self.node, core: self.core }
+    }
+}
+
+impl RangeTransfers {
+    /// Something has arrived of a large collection. If a pull waits for it, it counts for the rate.
+    pub(in crate::coordinator) fn on_arrival<S: ReplicaStore, O: Effects>(
+        &mut self,
+        Arrival { key, bytes, ended }: Arrival<'_>,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let awaits = |pull: &Pull| pull.awaited.iter().any(|(other, _)| other.get() == key);
+        if !self.pulls.iter().any(awaits) {
+            return;
+        }
+        shared.counters.filled_bytes += bytes as u64;
+        self.bucket.arrived(bytes, shared.settings.fill_bytes_per_second, turn.now);
+        let held = turn.held_version(key);
+        self.stop_awaiting(shared, turn, |source, other, version, _| {
+            let is_ended = |lead: Lead| lead.source == source && lead.version >= version;
+            other == key && (held >= version || ended.is_some_and(is_ended))
+        });
+        self.set_timer(shared);
+    }
+
+    /// Looks after the collections that due pulls wait for: a catch-up may have been given up, or not begun.
+    pub(super) fn await_again<S: ReplicaStore, O: Effects>(
+        &mut self,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let now = turn.now;
+        for pull in self.pulls.iter_mut().filter(|it| it.due <= now && !it.awaited.is_empty()) {
+            pull.due = now.after(super::ASK_AGAIN_AFTER);
+            for (key, version) in &pull.awaited {
+                shared.catch_up(key.get(), Lead::of(pull.source(), *version), now);
+            }
+        }
+        let resting: Vec<KeyBuf> = (self.pulls.iter().flat_map(|pull| &pull.awaited))
+            .filter(|(key, _)| shared.catch_ups.is_resting(key.get(), now))
+            .map(|(key, _)| key.clone())
+            .collect();
+        self.stop_awaiting(shared, turn, |_, key, version, turn| {
+            turn.held_version(key) >= version || resting.iter().any(|other| other.get() == key)
+        });
+    }
+
+    /// No pull waits any more for what `is_settled`. Those that wait for nothing else go on.
+    fn stop_awaiting<S: ReplicaStore, O: Effects>(
+        &mut self,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+        is_settled: impl Fn(Peer, Key<'_>, Version, &mut Turn<'_, S, O>) -> bool,
+    ) {
+        let mut ready = Vec::new();
+        for pull in self.pulls.iter_mut().filter(|pull| !pull.awaited.is_empty()) {
+            let source = pull.source();
+            pull.awaited.retain(|(key, version)| !is_settled(source, key.get(), *version, turn));
+            if pull.awaited.is_empty() {
+                pull.due = self.bucket.arrived(0, shared.settings.fill_bytes_per_second, turn.now);
+                ready.push((pull.epoch, pull.node));
+            }
+        }
+        // One that ends may end others.
+        for named in ready {
+            if let Some(at) = self.pulls.iter().position(|it| (it.epoch, it.node) == named) {
+                self.advance(at, shared, turn);
+            }
+        }
+    }
+}

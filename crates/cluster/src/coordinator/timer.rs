@@ -1,0 +1,32 @@
+//! The deadlines of a coordinator.
+
+/// Why a core has to be called again.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Timer {
+    /// An operation is to be checked.
+    Checks,
+    /// A read may be late.
+    Hedges,
+    /// A part of a range is to be requested.
+    Pulls,
+    /// A former holder that is waited for will have been dead for too long.
+    LostSources,
+    /// The search for records that this node no longer owns continues.
+    Sweep,
+    /// A comparison is to be continued, given up or started.
+    AntiEntropy,
+    /// A large collection is to be asked for, or has not been for long.
+    CatchUps,
+    /// Hints are to be sent, or will be too old.
+    Hints,
+}
+
+impl From<Timer> for usize {
+    fn from(timer: Timer) -> usize {
+        timer as usize
+    }
+}
+
+pub(super) type Timers = crate::timers::Timers<Timer, 8>;
+
+const _: () = assert!(Timer::Hints as usize + 1 == 8, "the table has a place for each timer");

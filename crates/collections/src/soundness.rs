@@ -1,0 +1,53 @@
+//! Whether bytes that come from another node can be used as a packed collection.
+
+use ringlane_types::ValueType;
+
+use crate::layout::{Layout, SCORE_BYTES, listed_before, string};
+use crate::sequence::COUNT_BYTES;
+use crate::{Collection, layout_of};
+
+/// The most that the length before a string, or behind one of a list, takes.
+const LENGTH_BYTES_MAX: usize = 5;
+
+impl Collection {
+    /// Whether `packed` is made of whole elements of this type, as many as it says and at least one.
+    pub fn is_sound(value_type: ValueType, packed: &[u8]) -> bool {
+        if value_type == ValueType::String || packed.len() <= COUNT_BYTES {
+            return false;
+        }
+        let (layout, mut rest, mut count) = (layout_of(value_type), &packed[COUNT_BYTES..], 0);
+        while let Some(bytes) = checked_element(layout, rest) {
+            (rest, count) = (&rest[bytes..], count + 1);
+        }
+        rest.is_empty() && count == Self::packed_count(packed)
+    }
+}
+
+/// Length of the element with which `bytes` begin, if all of it is there.
+fn checked_element(layout: Layout, bytes: &[u8]) -> Option<usize> {
+    match layout {
+        Layout::Member => string_end(bytes, 0),
+        Layout::Field => string_end(bytes, string_end(bytes, 0)?),
+        Layout::Ranked => string_end(bytes, SCORE_BYTES),
+        Layout::Scored => None,
+        Layout::Listed => {
+            let string_bytes = string_end(bytes, 0)?;
+            let end = layout.element_bytes(bytes);
+            let is_repeated = match *bytes.get(string_bytes..end)? {
+                [length] => usize::from(length) == string_bytes,
+                [a, b, c, d, 0xfe] => u32::from_le_bytes([a, b, c, d]) as usize == string_bytes,
+                _ => false,
+            };
+            debug_assert!(!is_repeated || listed_before(bytes, end) == 0);
+            is_repeated.then_some(end)
+        }
+    }
+}
+
+/// Where the string ends that begins at `start`, if all of it is there.
+fn string_end(bytes: &[u8], start: usize) -> Option<usize> {
+    let rest = bytes.get(start..).filter(|rest| !rest.is_empty())?;
+    let mut length = [0; LENGTH_BYTES_MAX];
+    length.iter_mut().zip(rest).for_each(|(to, byte)| *to = *byte);
+    Some(start + string(&length).1).filter(|end| *end <= bytes.len())
+}

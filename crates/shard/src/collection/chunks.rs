@@ -1,0 +1,64 @@
+//! The memory of a large collection: chunks of the shard, which are pieces of its item.
+
+use crate::{PIECE_HEADER_BYTES, Shard, item};
+use ringlane_collections::{BlockId, BlockLabel, Memory};
+use ringlane_types::request::ItemRef;
+use ringlane_types::time::Instant;
+
+/// The chunks of a collection.
+pub(super) struct Chunks<'s> {
+    pub(super) shard: &'s mut Shard,
+    /// Its item; `ItemRef(0)` if there is none yet.
+    pub(super) owner: ItemRef,
+    pub(super) now: Instant,
+}
+
+impl Chunks<'_> {
+    /// Tells those who need it as it was of a block that is about to change or go, or `is_new`.
+    #[inline]
+    fn announce(&mut self, block: BlockId, is_new: bool) {
+        if self.shard.saving.is_some() || self.shard.collections.replication.watches_blocks() {
+            self.shard.preserve_block(self.owner, block, is_new);
+        }
+    }
+}
+
+impl Memory for Chunks<'_> {
+    fn allocate(&mut self, bytes: usize) -> Option<BlockId> {
+        let slab = &self.shard.slab;
+        let wanted = bytes + PIECE_HEADER_BYTES;
+        let class = (wanted <= slab.chunk_bytes_max()).then(|| slab.class_for(wanted))?;
+        let chunk = self.shard.allocate_chunk(class, self.now)?;
+        item::write_piece(self.shard.slab.memory_mut(), chunk, self.owner);
+        self.announce(BlockId(chunk.0), true);
+        Some(BlockId(chunk.0))
+    }
+
+    fn free(&mut self, block: BlockId) {
+        self.announce(block, false);
+        self.shard.free_block(self.owner, block);
+    }
+
+    fn bytes(&self, block: BlockId) -> &[u8] {
+        let (slab, chunk) = (&self.shard.slab, ItemRef(block.0));
+        let at = item::offset(chunk);
+        self.shard.collections.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
+        &slab.memory()[at + PIECE_HEADER_BYTES..at + slab.chunk_bytes_of(chunk)]
+    }
+
+    fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
+        self.announce(block, false);
+        let (slab, chunk) = (&mut self.shard.slab, ItemRef(block.0));
+        let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
+        &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]
+    }
+
+    fn wants_labels(&self) -> bool {
+        self.shard.is_lasting()
+    }
+
+    fn label(&mut self, block: BlockId, label: BlockLabel) {
+        self.shard.preserve_for_checkpoint(self.owner, block, false);
+        self.shard.label(ItemRef(block.0), label);
+    }
+}

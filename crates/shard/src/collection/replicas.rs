@@ -1,0 +1,220 @@
+//! Collections in a shard with records: what another replica has made of one is made of it here.
+//!
+//! A packed one comes whole. Of a large one come the commands that have changed it, in the form in which the journal
+//! has them: nothing in that depends on chance or on the order in which this process hashes.
+
+use std::collections::HashMap;
+
+use super::checkpoint::Checkpoint;
+use super::moving::{Export, Import};
+use crate::item::{self, Head, STALE, WON};
+use crate::record::naming;
+use crate::{LiveRecord, PutRecordError, Shard};
+use ringlane_collections::Collection;
+use ringlane_types::ValueType;
+use ringlane_types::call::Call;
+use ringlane_types::command::Access;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{Request, Response, Value};
+use ringlane_types::time::Instant;
+
+/// What a shard keeps for the replicas of its collections.
+#[derive(Default)]
+pub(crate) struct Replication {
+    pub(super) exports: Vec<Export>,
+    pub(super) imports: Vec<Import>,
+    /// The number of the latest of either.
+    pub(super) last_number: u64,
+    pub(super) checkpoints: Vec<Checkpoint>,
+    /// Whether the last command has changed its collection.
+    pub(super) has_changed: bool,
+    /// While the log is replayed: the versions that it has given to collections.
+    pub(crate) replayed: HashMap<KeyHash, u64>,
+}
+
+impl Replication {
+    /// Whether anybody has to hear of a block before it changes.
+    #[inline]
+    pub(super) fn watches_blocks(&self) -> bool {
+        !self.exports.is_empty() || !self.checkpoints.is_empty()
+    }
+}
+
+/// What a command has done to its collection.
+#[derive(Clone, Copy, Debug)]
+pub enum CollectionEffect<'e> {
+    /// Nothing.
+    Unchanged,
+    /// What this call does to any copy of it.
+    Repeatable(Call<'e>),
+    /// A part of its work: it has failed on its way.
+    Unrepeatable,
+}
+
+/// Why commands were not repeated on a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AmendError {
+    /// They cannot be performed here. The record is as it was.
+    Refused,
+    /// They have failed on their way. Nothing is stored under the key.
+    Lost,
+}
+
+impl Shard {
+    /// The effect of `call`, a command on a collection that has just been answered with data.
+    pub fn effect_of<'e>(&'e self, call: &Call<'e>) -> CollectionEffect<'e> {
+        if !self.collections.replication.has_changed {
+            return CollectionEffect::Unchanged;
+        }
+        let call = Self::repeatable(call, &self.scratch.answer);
+        call.map_or(CollectionEffect::Unrepeatable, CollectionEffect::Repeatable)
+    }
+
+    /// Like [`Shard::put_record`] for a collection whose packed form is the value of `live`. One that is not
+    /// sound counts as too large.
+    pub fn put_packed(
+        &mut self,
+        key: (&[u8], KeyHash),
+        (version, value_type): (u64, ValueType),
+        live: &LiveRecord<'_>,
+        now: Instant,
+    ) -> Result<(), PutRecordError> {
+        let request = naming(key);
+        self.run_deferred_free();
+        self.note_replica(key.0, key.1, now);
+        self.next_cas = version;
+        self.changing(|shard| {
+            let outcome = match live.value {
+                Value::Whole(packed)
+                    if shard.fits_a_chunk(key.0, packed)
+                        && Collection::is_sound(value_type, packed) =>
+                {
+                    let mut collection = shard.take_collection(None, value_type);
+                    collection.load(value_type, packed);
+                    let is_stored = shard.replace_with_packed(&request, collection, now)
+                        && shard.stamp(&request, version, live, now).is_some();
+                    is_stored.then_some(()).ok_or(PutRecordError::OutOfMemory)
+                }
+                _ => Err(PutRecordError::TooLarge),
+            };
+            shard.drain_inline(now);
+            outcome.inspect_err(|_| shard.drop_record(key.0, key.1))
+        })
+    }
+
+    fn fits_a_chunk(&self, key: &[u8], packed: &[u8]) -> bool {
+        self.has_chunk_for(key.len() + packed.len())
+    }
+
+    /// Stores a packed collection in the place of whatever the key has. False without memory.
+    pub(super) fn replace_with_packed(
+        &mut self,
+        request: &Request<'_>,
+        collection: Box<Collection>,
+        now: Instant,
+    ) -> bool {
+        if !self.make_index_room(request.hash, now) {
+            return false;
+        }
+        let is_alike = |shard: &Self, head: &Head| {
+            shard.type_of(head) == collection.value_type()
+                && head.chain(shard.slab.memory()).is_none()
+        };
+        let found = self.find_collection(request, now).filter(|(_, head)| is_alike(self, head));
+        if found.is_none() {
+            self.drop_record(request.key, request.hash);
+        }
+        self.return_collection(request, found, collection, true, now)
+    }
+
+    /// Repeats `calls` on the collection of a key, or on none if it `is_fresh`, and gives the outcome `version` and
+    /// the deadline and marks of `live`. The caller has seen that they were made on what is here.
+    pub fn amend_record<'c>(
+        &mut self,
+        key: (&[u8], KeyHash),
+        (version, is_fresh): (u64, bool),
+        calls: impl Iterator<Item = Call<'c>>,
+        live: &LiveRecord<'_>,
+        now: Instant,
+    ) -> Result<(), AmendError> {
+        let request = naming(key);
+        self.run_deferred_free();
+        if !is_fresh && self.collection_of(&request, now).is_none() {
+            return Err(AmendError::Refused);
+        }
+        self.note_replica(key.0, key.1, now);
+        // The journal gets the commands instead of the record.
+        self.journal_later();
+        self.next_cas = version;
+        if is_fresh {
+            self.changing(|shard| shard.drop_record(key.0, key.1));
+        }
+        let mut is_touched = is_fresh;
+        let mut are_done = true;
+        for call in calls {
+            self.begin_change();
+            self.collections.replication.has_changed = false;
+            are_done = call.function.value_type() != ValueType::String
+                && call.function.access() == Access::Write
+                && matches!(self.call_collection(&request, &call, now), Response::Data(data) if !data.0.starts_with(b"-"));
+            self.end_change();
+            is_touched |= self.collections.replication.has_changed;
+            if !are_done {
+                break;
+            }
+        }
+        if are_done && self.changing(|shard| shard.stamp_amended(&request, version, live, now)) {
+            return Ok(());
+        }
+        if !is_touched && !are_done && self.collection_of(&request, now).is_some() {
+            return Err(AmendError::Refused);
+        }
+        self.remove_record(key.0, key.1);
+        Err(AmendError::Lost)
+    }
+
+    /// Stamps a collection whose elements the journal knows. False if there is none, or no memory.
+    fn stamp_amended(
+        &mut self,
+        request: &Request<'_>,
+        version: u64,
+        live: &LiveRecord<'_>,
+        now: Instant,
+    ) -> bool {
+        let Some(before) = self.collection_of(request, now) else { return false };
+        let facts = |shard: &Self, head: &Head| (head.version, shard.deadline_of(head), head.marks);
+        let facts_before = facts(self, &before);
+        let Some(after) = self.stamp(request, version, live, now) else { return false };
+        if facts(self, &after) != facts_before {
+            self.journal_amendment(request, None, Some(before.version));
+        }
+        true
+    }
+
+    /// Gives the item of a key `version`, and the deadline and marks of `live`. `None` without memory.
+    pub(super) fn stamp(
+        &mut self,
+        request: &Request<'_>,
+        version: u64,
+        live: &LiveRecord<'_>,
+        now: Instant,
+    ) -> Option<Head> {
+        let (_, mut head) = self.find_any(request.key, request.hash)?;
+        if self.deadline_of(&head) != live.deadline {
+            head = self.set_deadline(request.hash, &head, live.deadline, now);
+            (live.deadline.is_never() == self.deadline_of(&head).is_never()).then_some(())?;
+        }
+        let memory = self.slab.memory_mut();
+        let marks = Head::read(memory, head.item).marks & !(STALE | WON);
+        item::set_marks(memory, head.item, marks | live.marks & (STALE | WON));
+        item::set_version(memory, head.item, version);
+        Some(Head::read(memory, head.item))
+    }
+
+    /// Notes that a key has got elements, for those who wait for some.
+    pub(super) fn note_filled(&mut self, request: &Request<'_>) {
+        if self.collections.awaited.contains(&request.hash) {
+            self.collections.filled.push(request.full_key().into());
+        }
+    }
+}
