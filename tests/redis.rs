@@ -560,7 +560,8 @@ fn scripts_are_refused_plainly() {
     let Some(server) = Server::under_test(&["--cores", "1"], free_port()) else { return };
     let mut connection = Connection::open(&server.address, Form::Arrays);
     for command in ["EVAL \"return 1\" 0", "evalsha x 0", "SCRIPT LOAD x", "FCALL f 0"] {
-        assert_eq!(connection.ask(command), ["-ERR this server runs no scripts or functions"]);
+        let refusal = "-ERR scripts are switched off: start the server with --scripts on";
+        assert_eq!(connection.ask(command), [refusal]);
     }
 }
 

@@ -136,7 +136,8 @@ fn difference(command: RespCommand) -> &'static str {
         }
         ClusterCountFailureReports => "Nodes are not voted down.",
         AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
-        | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp => "Lists what there is.",
+        | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp | ScriptHelp
+        | FunctionHelp => "Lists what there is.",
         AclSetUser | AclDelUser => {
             "For this node, until its file is read again; see [users](security.md#users)."
         }
@@ -150,6 +151,11 @@ fn difference(command: RespCommand) -> &'static str {
             "Of all protocols, with the time that they waited; of the arguments only the first key. See \
              [the slow log](operating.md#slow-log)."
         }
+        Eval | EvalSha | EvalRo | EvalShaRo | FCall | FCallRo | Script | Functions => {
+            "Only with `--scripts on`: see [scripts](scripts.md)."
+        }
+        ScriptShow => "Of Valkey 8.",
+        FunctionDump | FunctionRestore => "In a form of its own, which Redis cannot restore.",
         ModuleList => "Always empty.",
         LatencyLatest | LatencyHistory => {
             "The events are the causes of [stalls](operating.md#turns-and-stalls); the threshold is always 2 ms."
@@ -170,10 +176,6 @@ const MISSING: &[(&str, &str)] = &[
         "Not written yet",
         "BLMOVE BLMPOP BRPOPLPUSH BZMPOP PFDEBUG PFSELFTEST XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO \
          XLEN XPENDING XRANGE XREAD XREADGROUP XREVRANGE XSETID XTRIM",
-    ),
-    (
-        "Scripts and functions do not run",
-        "EVAL EVALSHA EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION SCRIPT",
     ),
     (
         "Nodes have a protocol of their own, and any node answers for any key",

@@ -42,7 +42,11 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 15] = [
+const UNSAFE_ALLOWED: [&str; 19] = [
+    "crates/scripts/src/lua/fiber.rs",
+    "crates/scripts/src/lua/meter.rs",
+    "crates/scripts/src/lua/native.rs",
+    "crates/scripts/src/lua/stack.rs",
     "crates/shard/src/region.rs",
     "src/server/warm/mapping.rs",
     "loadgen/src/net.rs",

@@ -163,6 +163,10 @@ mod tests {
             tombstone-memory = "4MiB"
             databases = 4
             pinned-databases = "1-2"
+            scripts = "on"
+            script-memory = "8MiB"
+            script-time-limit = "10s"
+            script-busy-after = "1s"
             log = "warn"
             log-format = "json"
             slowlog-log-slower-than = -1

@@ -92,6 +92,10 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         gather => gather;
         log_format => log_format;
         subscriber_queue => queues.subscriber_bytes_max;
+        scripts => scripts.are_on;
+        script_memory => scripts.memory_bytes;
+        script_time_limit => scripts.time_limit;
+        script_busy_after => scripts.busy_after;
     }
     if settings.max_connections.is_none() {
         fit_connections(&mut config, host, &mut notes);

@@ -10,9 +10,9 @@ use super::key_file::KeyFile;
 use super::users_file::{OnlyPassword, UsersFile};
 use super::values::{
     ClientAuthMode, CompressionName, CpuList, DatabaseList, Delimiter, EventLetters, EvictionName,
-    ItemSize, ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros, NodeId, Port,
-    PositiveNumber, RingHashName, Seconds, SocketAddress, TlsVersionList, UnitDuration, UnixMode,
-    UserFieldName, list, text,
+    ItemSize, ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros, NodeId, OnOrOff,
+    Port, PositiveNumber, RingHashName, Seconds, SocketAddress, TlsVersionList, UnitDuration,
+    UnixMode, UserFieldName, list, text,
 };
 
 /// Declares [`Settings`], so that a setting is named once.
@@ -239,6 +239,22 @@ pub struct Settings {
     #[arg(long, value_name = "LIST", help_heading = ITEMS)]
     #[serde(deserialize_with = "text")]
     pub pinned_databases: Option<DatabaseList>,
+    /// Whether clients of Redis may run scripts and functions in Lua [default: off]
+    #[arg(long, value_name = "on|off", help_heading = CLIENTS)]
+    #[serde(deserialize_with = "text")]
+    pub scripts: Option<OnOrOff>,
+    /// Memory of a script; one that needs more is ended [default: 64MiB]
+    #[arg(long, value_name = "SIZE", help_heading = CLIENTS)]
+    #[serde(deserialize_with = "text")]
+    pub script_memory: Option<MemorySize>,
+    /// Time after which a script is ended, even if it has written [default: 30s]
+    #[arg(long, value_name = "DURATION", help_heading = CLIENTS)]
+    #[serde(deserialize_with = "text")]
+    pub script_time_limit: Option<UnitDuration>,
+    /// Time after which clients that would wait for a script are told BUSY [default: 5s]
+    #[arg(long, value_name = "DURATION", help_heading = CLIENTS)]
+    #[serde(deserialize_with = "text")]
+    pub script_busy_after: Option<UnitDuration>,
     /// TTL of items stored without one [default: none]
     #[arg(long, value_name = "SECS", help_heading = ITEMS)]
     #[serde(deserialize_with = "text")]

@@ -58,6 +58,7 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     line("databases", config.limits().databases.to_string());
     let pinned = config.pinned_databases.to_string();
     line("pinned databases", if pinned.is_empty() { "none".into() } else { pinned });
+    line("scripts", config.scripts.describe());
     line("default TTL", span(config.default_ttl, "none"));
     line("max connections", config.connections_max.to_string());
     if let Some(count) = config.redis_connections_max {

@@ -75,6 +75,7 @@ pub const LIVE: &[LiveSetting] = &[
     live!("log", log, |it: super::LogLevel| it.name().into(), level),
     live!("slowlog-log-slower-than", slow_log.threshold_micros, show, number),
     live!("slowlog-max-len", slow_log.entries_max, show, number),
+    live!("script-busy-after", scripts.busy_after, show_duration, duration),
     live!("rebalance-rate", cluster.rebalance_bytes_per_second, show_size, size),
     live!("hot-key-window", cluster.hot_keys.window, show_duration, duration),
     live!("hot-key-threshold", cluster.hot_keys.threshold, show, count),

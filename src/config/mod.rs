@@ -20,6 +20,7 @@ pub mod live;
 mod memory;
 pub mod node_address;
 pub mod notifications;
+mod scripts;
 pub mod size;
 mod slow_log;
 mod snapshots;
@@ -37,6 +38,7 @@ use ringlane_shard::{Eviction, LfuConfig, ShardConfig};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
+pub use scripts::ScriptConfig;
 use size::Size;
 pub use slow_log::SlowLogConfig;
 pub use snapshots::{SnapshotConfig, SnapshotSchedule};
@@ -125,6 +127,8 @@ pub struct Config {
     pub databases: u8,
     /// Those that are kept whole on one core and one preference list. Never the first.
     pub pinned_databases: Databases,
+    /// Scripts and functions.
+    pub scripts: ScriptConfig,
     /// TTL of items stored without one. `None` keeps them forever.
     pub default_ttl: Option<Duration>,
     /// Concurrent connections of the whole node. One more gets an error and is closed.
@@ -314,6 +318,7 @@ impl Default for Config {
             lfu: LfuConfig::default(),
             databases: Database::COUNT_MAX as u8,
             pinned_databases: Databases::NONE,
+            scripts: ScriptConfig::default(),
             default_ttl: None,
             connections_max: CONNECTIONS_MAX,
             redis_connections_max: None,
@@ -441,6 +446,7 @@ impl Config {
         })?;
         self.check_addresses()?;
         self.check_memory()?;
+        self.scripts.check()?;
         self.journal.iter().try_for_each(|it| it.check(self.snapshots.as_ref()))?;
         self.snapshots.iter().try_for_each(|it| it.check(self.cluster.is_some()))?;
         require(self.connections_max > 0, || {

@@ -112,6 +112,17 @@ impl FromStr for EvictionName {
     }
 }
 
+/// `on` or `off`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OnOrOff(pub bool);
+
+impl FromStr for OnOrOff {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        by_name(&[("on", true), ("off", false)], text, "is no switch: use one of").map(Self)
+    }
+}
+
 /// A log level by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogName(pub LogLevel);

@@ -15,7 +15,7 @@ use crate::config::{Config, LogFormat};
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_engine::PrefixCounters;
-use ringlane_engine::{AskedKeys, Engine, EngineConfig, Service};
+use ringlane_engine::{AskedKeys, Engine, EngineConfig, ScriptHost, Service};
 use ringlane_pubsub::PubSub;
 use ringlane_types::hash::HashSecret;
 
@@ -63,6 +63,7 @@ mod reloading;
 mod sampler;
 #[cfg(test)]
 mod scratch;
+mod scripts;
 pub mod secret_file;
 mod sending;
 mod shared_journal;
@@ -279,15 +280,26 @@ fn start_cores(
     let other_files = preflight::files_besides_connections(core_count, &config);
     let node = Arc::new(Node::new(config, doorbells, tls, other_files));
 
+    let scripts = node.scripts.clone().map(|scripts| {
+        Arc::new(ScriptHost::new(scripts, node.config.limits(), hash_secret.clone(), core_count))
+    });
     let (prefault_sender, _) = prefault::start().map_err(ServerError::Prefault)?;
     let (started, starts) = mpsc::channel();
     let mut handles = Vec::new();
     for ((core, mesh), listeners) in (0..core_count).zip(meshes).zip(listeners) {
         let cpu = node.config.cpus[core];
         let (node, prefault_sender) = (node.clone(), prefault_sender.clone());
-        let hash_secret = hash_secret.clone();
-        let parts =
-            CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender };
+        let (hash_secret, scripts) = (hash_secret.clone(), scripts.clone());
+        let parts = CoreParts {
+            core,
+            mesh,
+            listeners,
+            hash_seed,
+            hash_secret,
+            scripts,
+            node,
+            prefault_sender,
+        };
         let (snapshots, memory) = (snapshots.next(), memories.next());
         let started = started.clone();
         let handle = executor::builder(&format!("core-{core}"), Placement::Fixed(cpu))
@@ -311,6 +323,7 @@ struct CoreParts {
     listeners: Vec<Listener>,
     hash_seed: u64,
     hash_secret: HashSecret,
+    scripts: Option<Arc<ScriptHost>>,
     node: Arc<Node>,
     prefault_sender: PrefaultSender,
 }
@@ -372,9 +385,11 @@ fn run_core(
     mut memory: Option<CoreMemory>,
     started: mpsc::Sender<(usize, io::Result<()>)>,
 ) {
-    let CoreParts { core, mesh, listeners, hash_seed, hash_secret, node, prefault_sender } = parts;
+    let CoreParts { core, mesh, listeners, hash_seed, hash_secret, scripts, node, prefault_sender } =
+        parts;
     let config = &node.config;
     let mut engine = new_engine(&node, core, hash_seed, Rc::new(hash_secret));
+    scripts.into_iter().for_each(|host| engine.allow_scripts(host));
     memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
     let allowed = engine.shard.allowed_bytes();
     process::prefer_huge_pages(&mut engine.shard.memory_mut()[..allowed]);

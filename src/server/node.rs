@@ -60,6 +60,8 @@ pub struct Node {
     pub(super) recovered: Recovered,
     /// Its log of writes, if it has one.
     pub(super) journal: Option<Arc<SharedJournal>>,
+    /// Its scripts and functions, if it runs any.
+    pub(super) scripts: Option<Arc<ringlane_scripts::Scripts>>,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// Open connections of all cores.
@@ -135,6 +137,7 @@ impl Node {
             verification_wanted: Condvar::new(),
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             recovered: Recovered::default(),
+            scripts: super::scripts::of(&config, clock.unix_micros()),
             journal: config.journal.as_ref().map(|config| Arc::new(SharedJournal::new(config))),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),

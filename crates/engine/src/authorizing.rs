@@ -71,6 +71,8 @@ impl Engine {
     ) {
         if self.service != crate::Service::Full {
             self.refuse_while_loading(session, (batch, beyond), now, out, outbox);
+        } else if self.transactions.busy_cores != 0 {
+            self.refuse_while_busy(session, (batch, beyond), now, out);
         }
         self.authorize_rights(session, (batch, beyond), now, out, outbox);
     }

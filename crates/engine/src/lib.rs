@@ -59,6 +59,7 @@ mod prefixes;
 mod progress;
 mod provenance;
 mod quantum;
+mod scripting;
 mod serve;
 pub mod store;
 mod streaming;
@@ -85,6 +86,7 @@ pub use prefixes::{
 };
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
+pub use scripting::ScriptHost;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
 pub use survey::{BIG_KEYS_PER_TYPE, BigKey, Survey, Surveyor};

@@ -189,6 +189,9 @@ pub(crate) struct Transactions {
     forbids_flushes: bool,
     /// On a node that logs its writes.
     journaling: Option<Box<journaling::Journaling>>,
+    /// On a node that runs scripts; and the cores that busy ones held when this turn began.
+    pub(crate) scripts: Option<std::sync::Arc<crate::ScriptHost>>,
+    pub(crate) busy_cores: u64,
 }
 
 impl Transactions {
@@ -204,6 +207,8 @@ impl Transactions {
             databases: DatabaseMap::default(),
             forbids_flushes: false,
             journaling: None,
+            scripts: None,
+            busy_cores: 0,
         }
     }
 

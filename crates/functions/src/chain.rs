@@ -14,7 +14,7 @@ pub trait Perform: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>)) {}
 impl<F: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>))> Perform for F {}
 
 /// What the links of a chain have found so far.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Chain {
     has_ended: bool,
     carried: Option<Vec<u8>>,

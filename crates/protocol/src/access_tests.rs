@@ -58,6 +58,8 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
             Step::Transaction { consumed, command, .. } => match command {
                 TransactionCommand::Execute => (consumed, Access::None),
                 TransactionCommand::Watch(_) => (consumed, Access::Read),
+                // Each command of a script is looked at when it is called.
+                TransactionCommand::Script(command, _) => (consumed, command.spec().command.access),
                 TransactionCommand::Program(call) => {
                     (consumed, if call.writes() { Access::Write } else { Access::Read })
                 }

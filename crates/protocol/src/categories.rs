@@ -66,3 +66,4 @@ pub(crate) const SCAN: Categories =
     Categories::READ.and(Categories::KEYSPACE).and(Categories::SLOW);
 pub(crate) const RESTORE: Categories =
     Categories::WRITE.and(Categories::KEYSPACE).and(Categories::SLOW).and(Categories::DANGEROUS);
+pub(crate) const SCRIPTING: Categories = Categories::SCRIPTING.and(Categories::SLOW);

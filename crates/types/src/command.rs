@@ -155,6 +155,8 @@ categories! {
     GEO "geo" = 17;
     /// Works on HyperLogLogs.
     HYPERLOGLOG "hyperloglog" = 18;
+    /// Runs or manages scripts and functions.
+    SCRIPTING "scripting" = 21;
 }
 
 impl Categories {

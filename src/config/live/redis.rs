@@ -76,6 +76,9 @@ fn translate(name: &str, value: &str) -> Result<Assignment, String> {
         }
         "maxclients" => ("max-connections", number(1, u32::MAX.into())?),
         "timeout" => ("idle-timeout", number(0, i32::MAX.into())?),
+        "busy-reply-threshold" | "lua-time-limit" => {
+            ("script-busy-after", format!("{}ms", number(0, u32::MAX.into())?))
+        }
         "loglevel" => {
             let reason = "argument(s) must be one of the following:";
             ("log", by_name(&LOG_LEVELS, value, reason)?.name().into())

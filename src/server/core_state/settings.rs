@@ -12,6 +12,7 @@ impl CoreState {
         if self.node.settings_news() != self.settings_news {
             self.take_settings();
         }
+        self.engine.follow_scripts();
     }
 
     #[cold]
@@ -26,6 +27,7 @@ impl CoreState {
         engine.shard.set_eviction(new.eviction, new.lfu);
         engine.shard.set_items_max(new.core_items_max(core));
         engine.set_default_ttl(new.default_ttl);
+        self.node.scripts.iter().for_each(|it| it.set_busy_after(new.scripts.busy_after));
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
         self.limits = Rc::new(new.limits());
         if cluster.hot_keys.window != old.hot_keys.window {

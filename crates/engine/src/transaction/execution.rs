@@ -8,6 +8,9 @@ use std::mem;
 mod answers;
 mod dependent;
 mod planning;
+mod scripts;
+
+pub(crate) use dependent::nested_program;
 
 use super::transfer::{COMPARED_BYTES_MAX, Transfer, event_of};
 use super::{Phase, Transaction, Verdict};
@@ -68,6 +71,8 @@ enum Purpose {
     Transfer,
     /// LMOVE and its like.
     Program,
+    /// EVAL and its like.
+    Script,
 }
 
 #[derive(Debug)]
@@ -187,6 +192,11 @@ impl Execution {
     }
 }
 
+/// Most bytes of the answers of a transaction.
+fn answer_bytes_max(context: &Context<'_>) -> usize {
+    (4 * context.limits.transaction_bytes_max).max(2 * context.limits.item_bytes_max as usize)
+}
+
 fn resp(decoder: &mut Decoder) -> &mut RespDecoder {
     match decoder {
         Decoder::Resp(decoder) => decoder,
@@ -204,9 +214,25 @@ impl Engine {
         reply: &Reply<'b>,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
-        outbox: &impl Outbox,
+        outbox: &mut impl Outbox,
     ) {
         let ReplyForm::Resp(form) = reply.form else { unreachable!("only Redis has transactions") };
+        match command {
+            TransactionCommand::Script(command, arguments) => {
+                self.begin_script(session, (form, command, arguments), context, out, outbox);
+            }
+            _ => self.begin_planning(session, (command, form), context, out, outbox),
+        }
+    }
+
+    fn begin_planning(
+        &mut self,
+        session: &mut Session,
+        (command, form): (TransactionCommand<'_>, RespForm),
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &impl Outbox,
+    ) {
         if let TransactionCommand::Program(call) = command {
             self.note_keys_of(session, call, form);
         }
@@ -230,6 +256,7 @@ impl Engine {
                 transaction.leave_program_alone();
                 (Purpose::Program, call.arguments.0.to_vec(), 0, Vec::new())
             }
+            TransactionCommand::Script(..) => unreachable!("it may begin at once"),
             TransactionCommand::Transfer(asked) => {
                 let target = asked.target.map(|Key { database, bytes }| {
                     let look = inspection(bytes, database, context);
@@ -255,8 +282,7 @@ impl Engine {
         if planned_bytes > ROOM_BYTES && !outbox.admits(planned_bytes) {
             return refuse(b"-OOM connection memory is used up: nothing was performed\r\n");
         }
-        let mut answer_bytes_max = (4 * context.limits.transaction_bytes_max)
-            .max(2 * context.limits.item_bytes_max as usize);
+        let mut answer_bytes_max = answer_bytes_max(context);
         if transfer.as_ref().is_some_and(|transfer| transfer.is_comparison()) {
             // Longer values need not be read: they cannot be compared.
             answer_bytes_max = answer_bytes_max.min(COMPARED_BYTES_MAX);

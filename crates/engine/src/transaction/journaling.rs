@@ -140,6 +140,19 @@ impl Engine {
         outcome
     }
 
+    /// Whether a transaction that writes could begin now.
+    pub(super) fn journal_admits(&self) -> bool {
+        self.transactions.journaling.as_ref().is_none_or(|it| !it.refuses && !it.is_holding)
+    }
+
+    /// Notes that what a transaction has begun with was logged before it was one.
+    pub(super) fn open_in_journal(&mut self, transaction: &mut Transaction) {
+        if let Some(journaling) = &mut self.transactions.journaling {
+            (transaction.is_open, journaling.has_transacted) = (true, true);
+            journaling.opened += 1;
+        }
+    }
+
     /// Logs where the data of a cluster's node comes from, as soon as that is known and then once a second.
     fn mark_provenance(&mut self, now: Instant) {
         let Some(journaling) = &self.transactions.journaling else { return };

@@ -23,7 +23,8 @@ use ringlane_types::request::{Get, NEEDS_SLICES, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::transaction::Expected;
 
-const UNDECLARED: &[u8] = b"-ERR the key was not named beforehand, so it is not locked\r\n";
+pub(super) const UNDECLARED: &[u8] =
+    b"-ERR the key was not named beforehand, so it is not locked\r\n";
 /// What an argument of a request counts, in requests: each may be looked up or stored.
 const ARGUMENT_REQUESTS: u32 = 2;
 
@@ -97,6 +98,12 @@ impl Transaction {
     /// Notes that its only program is all that it does.
     pub(super) fn leave_program_alone(&mut self) {
         self.programs().is_alone = true;
+    }
+
+    /// Has its only program wait for a request that it has asked for before it became a leg.
+    pub(super) fn set_due_request(&mut self, request: Vec<u8>, due: (u32, Told)) {
+        let running = &mut self.programs().running[0];
+        (running.request, running.due) = (request, Some(due));
     }
 
     /// The answer of its next program.
@@ -187,18 +194,28 @@ impl Engine {
         Ok(None)
     }
 
+    pub(super) fn program_context(
+        &self,
+        now: Instant,
+        room: usize,
+        room_max: usize,
+    ) -> ProgramContext {
+        ProgramContext {
+            now,
+            room,
+            room_max,
+            answer_bytes_max: self.config.shard.item_bytes_max as usize,
+            hash_seed: self.config.hash_seed,
+            core_count: self.config.core_count,
+        }
+    }
+
     /// Lets a program say what it wants. Returns for how many requests that counts.
     fn step_program(&mut self, transaction: &mut Transaction, number: usize, now: Instant) -> u32 {
         let Transaction { script, parts, room, room_max, verdict, .. } = transaction;
         let programs = &mut script.as_mut().expect("programs are legs").programs;
-        let context = ProgramContext {
-            now,
-            room: *room,
-            room_max: if programs.is_alone { *room_max } else { *room },
-            answer_bytes_max: self.config.shard.item_bytes_max as usize,
-            hash_seed: self.config.hash_seed,
-            core_count: self.config.core_count,
-        };
+        let context =
+            self.program_context(now, *room, if programs.is_alone { *room_max } else { *room });
         let running = &mut programs.running[number];
         let program = running.program.as_mut().expect("it is not done");
         match program.next(&context) {

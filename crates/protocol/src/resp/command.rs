@@ -10,6 +10,7 @@
 //!
 //! Longer than 600 lines: a row for each command, in one place.
 
+use crate::categories::SCRIPTING;
 use crate::categories::{
     ADMIN, CONNECTION, FLUSH, READ, READ_BITS, READ_HASH, READ_KEY, READ_LIST, READ_SET, READ_SLOW,
     READ_SORTED_SET, RESTORE, SCAN, WAIT_LIST, WAIT_SORTED_SET, WRITE, WRITE_BITS, WRITE_HASH,
@@ -128,11 +129,13 @@ impl RespCommand {
                 | Self::Cluster
                 | Self::Command
                 | Self::Config
+                | Self::Functions
                 | Self::Latency
                 | Self::Memory
                 | Self::Module
                 | Self::Object
                 | Self::PubSub
+                | Self::Script
                 | Self::SlowLog
         )
     }
@@ -405,6 +408,22 @@ commands! {
     Config b"CONFIG" -2 "", None, Keys::NONE, Each, ABOVE;
     /// Shows and changes users.
     Acl b"ACL" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Runs a script in Lua.
+    Eval b"EVAL" -3 "SCRIPT NUMKEYS [KEY...] [ARGUMENT...]", Write, Keys::counted(2), All, SCRIPTING;
+    /// Runs a script that the node knows.
+    EvalSha b"EVALSHA" -3 "SHA1 NUMKEYS [KEY...] [ARGUMENT...]", Write, Keys::counted(2), All, SCRIPTING;
+    /// Runs a script that must not write.
+    EvalRo b"EVAL_RO" -3 "SCRIPT NUMKEYS [KEY...] [ARGUMENT...]", Read, Keys::counted(2), All, SCRIPTING;
+    /// Runs a script that the node knows and that must not write.
+    EvalShaRo b"EVALSHA_RO" -3 "SHA1 NUMKEYS [KEY...] [ARGUMENT...]", Read, Keys::counted(2), All, SCRIPTING;
+    /// Runs a function of a library.
+    FCall b"FCALL" -3 "FUNCTION NUMKEYS [KEY...] [ARGUMENT...]", Write, Keys::counted(2), All, SCRIPTING;
+    /// Runs a function that has declared not to write.
+    FCallRo b"FCALL_RO" -3 "FUNCTION NUMKEYS [KEY...] [ARGUMENT...]", Read, Keys::counted(2), All, SCRIPTING;
+    /// Manages the scripts that the node knows.
+    Script b"SCRIPT" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Manages libraries of functions.
+    Functions b"FUNCTION" -2 "", None, Keys::NONE, Each, ABOVE;
 
     /// Adds to the beginning of a list.
     LPush b"LPUSH" -3 "KEY VALUE...", Write, Keys::FIRST, Each, WRITE_LIST => LPush;
@@ -741,6 +760,36 @@ commands! {
     ModuleList "MODULE|LIST" 2 "", None, Keys::NONE, ADMIN;
     /// Describes these subcommands.
     ModuleHelp "MODULE|HELP" 2 "", None, Keys::NONE, ABOVE;
+    /// Compiles a script, and returns its SHA-1.
+    ScriptLoad "SCRIPT|LOAD" 3 "SCRIPT", None, Keys::NONE, SCRIPTING;
+    /// Returns for each script whether the node knows it.
+    ScriptExists "SCRIPT|EXISTS" -3 "SHA1...", None, Keys::NONE, SCRIPTING;
+    /// Returns the text of a script.
+    ScriptShow "SCRIPT|SHOW" 3 "SHA1", None, Keys::NONE, SCRIPTING;
+    /// Forgets all scripts.
+    ScriptFlush "SCRIPT|FLUSH" -2 "[ASYNC|SYNC]", None, Keys::NONE, SCRIPTING;
+    /// Ends the scripts that run and have not written.
+    ScriptKill "SCRIPT|KILL" 2 "", None, Keys::NONE, SCRIPTING;
+    /// Describes these subcommands.
+    ScriptHelp "SCRIPT|HELP" 2 "", None, Keys::NONE, SCRIPTING;
+    /// Adds a library, and returns its name.
+    FunctionLoad "FUNCTION|LOAD" -3 "[REPLACE] LIBRARY", None, Keys::NONE, SCRIPTING.and(Categories::WRITE);
+    /// Removes a library.
+    FunctionDelete "FUNCTION|DELETE" 3 "NAME", None, Keys::NONE, SCRIPTING.and(Categories::WRITE);
+    /// Removes all libraries.
+    FunctionFlush "FUNCTION|FLUSH" -2 "[ASYNC|SYNC]", None, Keys::NONE, SCRIPTING.and(Categories::WRITE);
+    /// Describes the libraries and their functions.
+    FunctionList "FUNCTION|LIST" -2 "[LIBRARYNAME PATTERN] [WITHCODE]", None, Keys::NONE, SCRIPTING;
+    /// Reports a function that runs, and how many there are.
+    FunctionStats "FUNCTION|STATS" 2 "", None, Keys::NONE, SCRIPTING;
+    /// Ends the functions that run and have not written.
+    FunctionKill "FUNCTION|KILL" 2 "", None, Keys::NONE, SCRIPTING;
+    /// Returns all libraries in a form that can be restored.
+    FunctionDump "FUNCTION|DUMP" 2 "", None, Keys::NONE, SCRIPTING;
+    /// Adds the libraries of a dump.
+    FunctionRestore "FUNCTION|RESTORE" -3 "DUMP [APPEND|REPLACE|FLUSH]", None, Keys::NONE, SCRIPTING.and(Categories::WRITE);
+    /// Describes these subcommands.
+    FunctionHelp "FUNCTION|HELP" 2 "", None, Keys::NONE, SCRIPTING;
     /// Returns the user of the connection.
     AclWhoAmI "ACL|WHOAMI" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Lists the categories, or the commands of one.

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | on channels | `channels` |
 //! | about transactions | `transaction` |
+//! | about scripts, and of scripts | `scripts` |
 //! | that store what comes of other keys' values | `transfer` |
 //! | on several collections | `program` |
 //! | on several keys | `several_keys` |
@@ -42,6 +43,7 @@ mod login;
 mod maintenance;
 mod node;
 mod program;
+mod scripts;
 mod several_keys;
 mod spoken;
 mod strings;
@@ -475,6 +477,9 @@ impl RespDecoder {
         }
         if spec.categories.contain(Categories::TRANSACTION) {
             return self.transaction(&call);
+        }
+        if call.command.is_about_scripts() {
+            return call.about_scripts();
         }
         if call.command == RespCommand::MSetNx {
             return call.store_if_none();

@@ -60,6 +60,8 @@ pub enum TransactionCommand<'b> {
     Transfer(Transfer<'b>),
     /// LMOVE, SINTER and their like.
     Program(ProgramCall<'b>),
+    /// EVAL, SCRIPT LOAD or one of their like, and what follows its name.
+    Script(RespCommand, Arguments<'b>),
 }
 
 /// The fixed part of a reply.

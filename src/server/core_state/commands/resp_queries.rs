@@ -104,6 +104,8 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
             "client-output-buffer-limit",
             format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", config.queues.subscriber_bytes_max),
         ),
+        ("busy-reply-threshold", config.scripts.busy_after.as_millis().to_string()),
+        ("lua-time-limit", config.scripts.busy_after.as_millis().to_string()),
         ("databases", config.limits().databases.to_string()),
         ("latency-monitor-threshold", (crate::latency::STALL_MICROS / 1000).to_string()),
         ("loglevel", redis::log_level_name(config.log).to_owned()),

@@ -10,7 +10,8 @@ use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
 use ringlane_functions::COMMON_TOO_LONG;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
-    RespForm, RespQuery, Watched, encode_list_of, encode_no_list, encode_transfer,
+    RespForm, RespQuery, TransactionCommand, Watched, encode_list_of, encode_no_list,
+    encode_transfer,
 };
 use ringlane_protocol::{AdminCommand, Answer, Context, Reply, ReplyForm, Step, encode};
 use ringlane_types::codec;
@@ -71,7 +72,7 @@ impl Engine {
                 *is_begun = true;
                 return false;
             }
-            Purpose::Execute | Purpose::Watch => return false,
+            Purpose::Execute | Purpose::Watch | Purpose::Script => return false,
         }
         true
     }
@@ -96,6 +97,13 @@ impl Engine {
                     seen: NEVER_SEEN,
                 });
             }
+            return None;
+        }
+        if let (Purpose::Script, Stage::Answering(transaction)) =
+            (execution.purpose, &mut execution.stage)
+        {
+            let answer = (execution.form, &transaction.next_program_answer());
+            self.answer_script(session, answer, context, out, outbox);
             return None;
         }
         while session.quantum > 0 {
@@ -160,6 +168,18 @@ impl Engine {
                 }
                 *position += consumed;
                 self.commands.call(&reply.form);
+            }
+            Step::Transaction { consumed, command: TransactionCommand::Script(..), reply } => {
+                let ReplyForm::Resp(form) = reply.form else { unreachable!("it is of Redis") };
+                *position += consumed;
+                self.commands.call(&reply.form);
+                self.answer_script(
+                    session,
+                    (form, &transaction.next_program_answer()),
+                    context,
+                    out,
+                    outbox,
+                );
             }
             step @ (Step::Transaction { consumed, reply, .. }
             | Step::Admin { consumed, reply, .. }) => {

@@ -27,6 +27,10 @@ use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store};
 use ringlane_types::time::Deadline;
 use ringlane_types::transaction::{Link, LinkKind};
 
+mod nested;
+
+pub(crate) use nested::nested_program;
+
 const WRITE_BEHIND_LOOK: &str = "ERR within MULTI no write may follow KEYS, SCAN or RANDOMKEY, nor \
                                  DBSIZE in a cluster: nothing was performed";
 const NOT_IN_CLUSTER: &str =
@@ -122,23 +126,36 @@ impl Execution {
     }
 }
 
+impl<'b> Dependent<'b> {
+    /// What a step is that names its keys, and is neither a request nor an answer.
+    fn on_keys(step: &Step<'b>) -> Option<Self> {
+        Some(match *step {
+            Step::Transaction { command, .. } => match command {
+                TransactionCommand::Transfer(transfer) => match transfer.kind {
+                    TransferKind::Common(form) => Self::Comparison(form, transfer.sources),
+                    _ => Self::Chain(Chained::Transfer(transfer)),
+                },
+                TransactionCommand::Program(call) => Self::Program(call),
+                TransactionCommand::StoreIfNone(pairs) => Self::Chain(Chained::StoreIfNone(pairs)),
+                _ => return None,
+            },
+            Step::Admin { command: AdminCommand::Resp(query), .. } => match query {
+                RespQuery::Pop(query) => Self::Chain(Chained::Pop(query)),
+                _ => return None,
+            },
+            _ => return None,
+        })
+    }
+}
+
 impl Engine {
     /// What a step is that is neither a request nor an answer.
     pub(super) fn dependent<'b>(&self, step: &Step<'b>) -> Dependent<'b> {
-        use {RespQuery::*, TransactionCommand::StoreIfNone};
+        use RespQuery::*;
+        if let Some(dependent) = Dependent::on_keys(step) {
+            return dependent;
+        }
         match *step {
-            Step::Transaction { command: TransactionCommand::Transfer(transfer), .. } => {
-                match transfer.kind {
-                    TransferKind::Common(form) => Dependent::Comparison(form, transfer.sources),
-                    _ => Dependent::Chain(Chained::Transfer(transfer)),
-                }
-            }
-            Step::Transaction { command: TransactionCommand::Program(call), .. } => {
-                Dependent::Program(call)
-            }
-            Step::Transaction { command: StoreIfNone(pairs), .. } => {
-                Dependent::Chain(Chained::StoreIfNone(pairs))
-            }
             Step::Admin { command: AdminCommand::FlushAll { databases, .. }, .. } => {
                 match self.transactions.forbids_flushes {
                     true => Dependent::ForbiddenFlush,
@@ -146,7 +163,6 @@ impl Engine {
                 }
             }
             Step::Admin { command: AdminCommand::Resp(query), .. } => match query {
-                Pop(query) => Dependent::Chain(Chained::Pop(query)),
                 SwapDatabases(databases) => Dependent::Swap(databases),
                 ItemCount(database) if self.cluster_part.is_none() => Dependent::Count(database),
                 ItemCount(_) | Keys(..) | Scan(..) | RandomKey(_) => {
@@ -248,7 +264,11 @@ impl Engine {
         let response = match dependent {
             Dependent::Chain(chained) => {
                 let decision = self.decision_of(chained, database, transaction, context);
-                answer_chain((chained, form_of(reply)), decision, &mut bytes)
+                answer_chain(
+                    (matches!(chained, Chained::Pop(_)), form_of(reply)),
+                    decision,
+                    &mut bytes,
+                )
             }
             Dependent::Comparison(form, keys) => {
                 let (mut values, mut failure) = (Vec::new(), None);
@@ -313,19 +333,19 @@ pub(super) fn check_write(has_looked: bool) -> Result<(), &'static str> {
 
 /// Writes the answer to a chain's command, or returns the response that answers it, encoded.
 fn answer_chain(
-    (chained, form): (Chained<'_>, RespForm),
+    (pops, form): (bool, RespForm),
     decision: Option<(Vec<u8>, &[u8])>,
     bytes: &mut Vec<u8>,
 ) -> Option<Vec<u8>> {
     let Some((response, key)) = decision else {
-        match chained {
-            Chained::Pop(_) => encode_no_list(form, bytes),
-            _ => encode_transfer(form, TransferOutcome::Stored(0), bytes),
+        match pops {
+            true => encode_no_list(form, bytes),
+            false => encode_transfer(form, TransferOutcome::Stored(0), bytes),
         }
         return None;
     };
-    let outcome = match (chained, codec::decode_response(&response).expect(OWN)) {
-        (Chained::Pop(_), Response::Data(data)) => {
+    let outcome = match (pops, codec::decode_response(&response).expect(OWN)) {
+        (true, Response::Data(data)) => {
             let element = popped(key, data).unwrap_or_else(|| data.0.to_vec());
             return Some(encoded(&Response::Data(Data(&element))));
         }

@@ -5,7 +5,7 @@ use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::adjusting::limit_deadline;
 use crate::{Engine, Session, quantum};
-use ringlane_protocol::resp::{RespForm, Watched};
+use ringlane_protocol::resp::{RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, Reply, ReplyForm, Step};
 use ringlane_types::command::Access;
 use ringlane_types::program::ProgramCall;
@@ -39,7 +39,9 @@ impl Engine {
         let Execution { purpose, commands, watched, database, position, stage, .. } = execution;
         let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
         match purpose {
-            Purpose::Watch | Purpose::Transfer | Purpose::Program => return false,
+            Purpose::Watch | Purpose::Transfer | Purpose::Program | Purpose::Script => {
+                return false;
+            }
             Purpose::Execute => {
                 let Some(Watched { key, hash, seen }) = watched.pop() else { return false };
                 let request = Request { key: &key, hash, operation: Operation::Get(Get::INSPECT) };
@@ -65,7 +67,7 @@ impl Engine {
         session: &mut Session,
         context: &Context<'_>,
     ) -> bool {
-        if execution.purpose == Purpose::Program {
+        if matches!(execution.purpose, Purpose::Program | Purpose::Script) {
             return false;
         }
         if execution.purpose == Purpose::Execute {
@@ -121,6 +123,16 @@ impl Engine {
                 self.plan_request(request, transaction, context);
             }
             Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => *position += consumed,
+            Step::Transaction {
+                consumed,
+                command: TransactionCommand::Script(command, arguments),
+                ..
+            } => {
+                *position += consumed;
+                check_write(*has_looked && command.spec().command.access == Access::Write)?;
+                self.plan_script(transaction, session, (*form, command, arguments), chosen)?;
+                session.spend(quantum::of_words(consumed));
+            }
             mut step @ (Step::Transaction { consumed, reply, .. }
             | Step::Admin { consumed, reply, .. }) => {
                 *position += consumed;

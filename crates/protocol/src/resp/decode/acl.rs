@@ -47,7 +47,7 @@ impl RespDecoder {
     }
 }
 
-fn check(
+pub(super) fn check(
     rights: &Rights,
     command: RespCommand,
     (count, words): (usize, Arguments<'_>),

@@ -112,14 +112,7 @@ pub(super) fn unknown_subcommand(command: RespCommand, subcommand: &[u8]) -> Ref
     format!("ERR unknown subcommand '{}'. Try {command} HELP.", shown(subcommand)).into()
 }
 
-/// What runs scripts in Redis: programs that need them are told why they cannot go on.
-const SCRIPTS: [&[u8]; 8] =
-    [b"EVAL", b"EVALSHA", b"EVAL_RO", b"EVALSHA_RO", b"SCRIPT", b"FUNCTION", b"FCALL", b"FCALL_RO"];
-
 pub(super) fn unknown(name: &[u8], arguments: Arguments<'_>) -> Refusal {
-    if SCRIPTS.iter().any(|script| name.eq_ignore_ascii_case(script)) {
-        return "ERR this server runs no scripts or functions".into();
-    }
     let mut text = format!("ERR unknown command '{}', with args beginning with: ", shown(name));
     let mut left = SHOWN_BYTES_MAX;
     for argument in arguments {

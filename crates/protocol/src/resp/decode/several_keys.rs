@@ -40,7 +40,8 @@ impl RespCommand {
         let command = &self.spec().command;
         let is_whole =
             matches!(self, MSetNx | Watch) || self.is_transfer() || self.has_collections();
-        command.keys.are_many() && !is_whole || self.on_channel(b"").is_some()
+        command.keys.are_many() && !is_whole && !self.runs_script()
+            || self.on_channel(b"").is_some()
     }
 }
 

@@ -68,7 +68,7 @@ impl RespCommand {
         let spec = &self.spec().command;
         let family = || spec.name.split('|').next().unwrap_or(spec.name);
         match self {
-            _ if spec.access != Access::None => true,
+            _ if spec.access != Access::None || self.is_about_scripts() => true,
             Publish | SPublish | Ping | Echo | Time | Select | Unwatch | Asking => true,
             FlushDb | FlushAll | SwapDb | DbSize | Keys | Scan | RandomKey | Info | Role => true,
             ClientId | ClientInfo | ClientList | ClientGetName | ClientSetName | ClientSetInfo => {

@@ -1,0 +1,143 @@
+//! Scripts as [programs](ringlane_types::program): each command that one calls becomes requests on single keys.
+//!
+//! Interpreters wait in a pool for each core, so that they stay in its caches. One that is at work belongs to its
+//! program and travels with it. Where a script runs is decided in `transaction/execution/scripts.rs`.
+
+use std::sync::{Arc, Mutex};
+
+use ringlane_protocol::Limits;
+use ringlane_protocol::resp::RespCommand;
+use ringlane_scripts::Scripts;
+use ringlane_types::call::Arguments;
+use ringlane_types::hash::HashSecret;
+use ringlane_types::key::Database;
+use ringlane_types::program::{Program, ProgramContext, ProgramStep};
+use ringlane_types::request::Response;
+use ringlane_types::users::User;
+
+mod busy;
+mod runner;
+
+pub(crate) use runner::{Runner, published_and_answer};
+
+/// Interpreters that a core keeps: one for scripts, and one for a library that is loaded meanwhile.
+const IDLE_MAX: usize = 2;
+
+/// What all cores of a node need to run scripts.
+pub struct ScriptHost {
+    scripts: Arc<Scripts>,
+    limits: Limits,
+    secret: HashSecret,
+    pools: Box<[Pool]>,
+}
+
+/// The idle interpreters of a core, in cache lines of their own.
+#[derive(Default)]
+#[repr(align(128))]
+#[expect(clippy::vec_box, reason = "they are large, and taken out for every script")]
+struct Pool(Mutex<Vec<Box<Runner>>>);
+
+/// A command about scripts, and who gives it.
+#[derive(Clone, Debug)]
+pub(crate) struct ScriptCall<A> {
+    pub(crate) command: RespCommand,
+    pub(crate) arguments: A,
+    pub(crate) version3: bool,
+    pub(crate) database: Database,
+    /// The user, if its rights are limited.
+    pub(crate) user: Option<Arc<User>>,
+    /// The cores whose keys it holds, as [`Scripts::busy_cores`] names them.
+    pub(crate) cores: u64,
+}
+
+impl ScriptHost {
+    /// For a node whose decoders have these limits and this secret.
+    pub fn new(
+        scripts: Arc<Scripts>,
+        limits: Limits,
+        secret: HashSecret,
+        core_count: usize,
+    ) -> Self {
+        Self { scripts, limits, secret, pools: (0..core_count).map(|_| Pool::default()).collect() }
+    }
+
+    /// Bytes that a script may hold, and that one of its commands may answer.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.scripts.settings().memory_bytes
+    }
+
+    /// An interpreter of `core` that has begun a call.
+    pub(crate) fn begin(&self, core: u32, call: ScriptCall<Arguments<'_>>) -> Box<Runner> {
+        let idle = self.pools[core as usize].0.lock().expect("a panic ends the process").pop();
+        let mut runner = idle.unwrap_or_else(|| Box::new(Runner::new(Arc::clone(&self.scripts))));
+        runner.begin(call);
+        runner
+    }
+
+    /// Takes it back.
+    pub(crate) fn end(&self, core: u32, mut runner: Box<Runner>) {
+        if runner.end() {
+            let mut idle = self.pools[core as usize].0.lock().expect("a panic ends the process");
+            if idle.len() < IDLE_MAX {
+                idle.push(runner);
+            }
+        }
+    }
+}
+
+/// A script that runs as a leg of a transaction.
+pub(crate) struct ScriptProgram {
+    host: Arc<ScriptHost>,
+    /// Whose interpreter it takes, when it is due.
+    core: u32,
+    call: Option<ScriptCall<Vec<u8>>>,
+    runner: Option<Box<Runner>>,
+}
+
+impl ScriptProgram {
+    pub(crate) fn new(host: Arc<ScriptHost>, core: u32, call: ScriptCall<Arguments<'_>>) -> Self {
+        let arguments = call.arguments.0.to_vec();
+        Self { host, core, call: Some(call.with(arguments)), runner: None }
+    }
+
+    /// One that has begun already.
+    pub(crate) fn of(host: Arc<ScriptHost>, core: u32, runner: Box<Runner>) -> Self {
+        Self { host, core, call: None, runner: Some(runner) }
+    }
+}
+
+impl<A> ScriptCall<A> {
+    fn with<B>(&self, arguments: B) -> ScriptCall<B> {
+        let Self { command, version3, database, cores, .. } = *self;
+        ScriptCall { command, arguments, version3, database, user: self.user.clone(), cores }
+    }
+}
+
+impl Program for ScriptProgram {
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        if let Some(call) = self.call.take() {
+            self.runner = Some(self.host.begin(self.core, call.with(Arguments(&call.arguments))));
+            return ProgramStep::Worked(Runner::beginning_requests(
+                call.command,
+                call.arguments.len(),
+            ));
+        }
+        self.runner.as_mut().expect("it has begun").next(&self.host, context)
+    }
+
+    fn answered(&mut self, response: &Response<'_>) {
+        self.runner.as_mut().expect("it has asked").answered(&self.host, response);
+    }
+}
+
+impl Drop for ScriptProgram {
+    fn drop(&mut self) {
+        self.runner.take().into_iter().for_each(|runner| self.host.end(self.core, runner));
+    }
+}
+
+impl std::fmt::Debug for ScriptProgram {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("ScriptProgram").field("core", &self.core).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,283 @@
+//! The commands of a script: decoded as its user's, asked for key by key, and answered as a client would be.
+
+use std::mem;
+use std::sync::Arc;
+
+use bumpalo::Bump;
+
+use super::{ScriptCall, ScriptHost};
+use crate::quantum;
+use crate::transaction::execution::nested_program;
+use ringlane_protocol::pipeline::Pipeline;
+use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm, RespQuery};
+use ringlane_protocol::{
+    AdminAnswer, AdminCommand, Answer, Context, Reply, ReplyForm, Step, encode, encode_admin,
+};
+use ringlane_scripts::{ScriptRun, ScriptStep, Scripts};
+use ringlane_types::call::Arguments;
+use ringlane_types::command::Categories;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
+use ringlane_types::request::{Allowance, Request, Response};
+use ringlane_types::time::Instant;
+
+/// Most messages of a script, and their bytes: they are published at once when it has ended.
+const MESSAGES_MAX: (usize, usize) = (256, 2 << 20);
+/// What an answer begins with if messages come with it: then their length, and they as commands.
+const WITH_MESSAGES: u8 = b'>';
+/// An answer that there is always room for.
+const SHORT_BYTES: usize = 256;
+/// Room that is kept between scripts.
+const KEPT_BYTES: usize = 64 << 10;
+const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
+
+/// An interpreter, and the command that its script waits for.
+pub(crate) struct Runner {
+    run: ScriptRun,
+    decoder: RespDecoder,
+    scratch: Bump,
+    /// The command, and how far it is decoded. Its answer is written to the buffer of `run`.
+    command: Vec<u8>,
+    position: usize,
+    /// The form of the answer that is due, and the time of its request.
+    form: ReplyForm,
+    now: Instant,
+    /// Adds up the answers for several keys, unless one is this error.
+    parts: Pipeline,
+    failure: Vec<u8>,
+    /// The command is a program, which is at work unless it is done.
+    nested: Option<Box<dyn Program>>,
+    is_nested_done: bool,
+    /// What it has published so far, behind room for a heading.
+    messages: Vec<u8>,
+    message_count: usize,
+}
+
+/// The PUBLISH commands of a script, and its answer.
+pub(crate) fn published_and_answer(data: Data<'_>) -> (&[u8], Data<'_>) {
+    let split = || {
+        let (length, rest) = data.0.strip_prefix(&[WITH_MESSAGES])?.split_first_chunk()?;
+        rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+    };
+    split().map_or((b"", data), |(messages, answer)| (messages, Data(answer)))
+}
+
+impl Runner {
+    pub(super) fn new(scripts: Arc<Scripts>) -> Self {
+        Self {
+            run: ScriptRun::new(scripts),
+            decoder: RespDecoder::default(),
+            scratch: Bump::new(),
+            command: Vec::new(),
+            position: 0,
+            form: ReplyForm::Resp(RespForm::new(RespCommand::Eval, false)),
+            now: Instant::default(),
+            parts: Pipeline::default(),
+            failure: Vec::new(),
+            nested: None,
+            is_nested_done: false,
+            messages: Vec::new(),
+            message_count: 0,
+        }
+    }
+
+    /// For how many requests it counts to begin a command with this many bytes of arguments.
+    pub(crate) fn beginning_requests(command: RespCommand, bytes: usize) -> u32 {
+        use RespCommand::*;
+        match command {
+            EvalSha | EvalShaRo | FCall | FCallRo => 2 + quantum::of_input(bytes),
+            // Digests are slow.
+            Eval | EvalRo => 2 + quantum::of_words(bytes) / 8,
+            // These may go through all libraries.
+            _ => 256 + quantum::of_words(bytes) / 8,
+        }
+    }
+
+    pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>) {
+        self.decoder = RespDecoder::of_script(call.user, call.database);
+        self.run.cores = call.cores;
+        self.run.begin(call.command, call.arguments, call.version3);
+    }
+
+    /// Whether all that is left is to take its answer.
+    pub(crate) fn is_done(&self) -> bool {
+        self.run.is_done()
+    }
+
+    /// Lets go of what the last script has needed. False if that is not done, so that it cannot be used again.
+    pub(super) fn end(&mut self) -> bool {
+        self.run.shrink();
+        if self.command.capacity() + self.scratch.allocated_bytes() > KEPT_BYTES {
+            (self.command, self.scratch, self.position) = Default::default();
+        }
+        (self.messages, self.message_count) = Default::default();
+        self.run.is_done()
+    }
+
+    /// As [`Program::next`].
+    pub(crate) fn next<'p>(
+        &'p mut self,
+        host: &'p ScriptHost,
+        context: &ProgramContext,
+    ) -> ProgramStep<'p> {
+        self.now = context.now;
+        if mem::take(&mut self.is_nested_done) {
+            self.nested = None;
+        }
+        if self.nested.is_some() {
+            return self.next_nested(host, context);
+        }
+        if self.position == self.command.len() {
+            let (step, work) = (self.run.resume(), self.run.take_work());
+            match step {
+                ScriptStep::Call => self.take_command(),
+                ScriptStep::Check => self.check(),
+                ScriptStep::Pause => return ProgramStep::Worked(u32::MAX),
+                ScriptStep::Done if work == 0 => {
+                    return self.finish(context.room_max.max(SHORT_BYTES));
+                }
+                ScriptStep::Done => {}
+            }
+            if work > 0 || self.position == self.command.len() {
+                return ProgramStep::Worked(work.saturating_add(2));
+            }
+        }
+        self.decode(host)
+    }
+
+    fn refuse(&mut self, error: &str) {
+        self.run.buffer.clear();
+        DataWriter(&mut self.run.buffer).error(error);
+        self.position = self.command.len();
+    }
+
+    fn take_command(&mut self) {
+        mem::swap(&mut self.command, &mut self.run.buffer);
+        self.run.buffer.clear();
+        self.scratch.reset();
+        self.position = 0;
+        let command = self.decoder.admit_scripted(&self.command, self.run.wants_version3());
+        let admitted = command.and_then(|command| {
+            let is_message = matches!(command, RespCommand::Publish | RespCommand::SPublish);
+            let writes = command.spec().command.categories.contain(Categories::WRITE);
+            if writes || is_message { self.run.begin_write() } else { Ok(()) }
+        });
+        admitted.unwrap_or_else(|error| self.refuse(error));
+    }
+
+    fn check(&mut self) {
+        match self.decoder.permits_scripted(&self.run.buffer) {
+            Some(is_permitted) => {
+                self.run.buffer.clear();
+                DataWriter(&mut self.run.buffer).boolean(is_permitted);
+            }
+            None => self.refuse("ERR Invalid command passed to server.acl_check_cmd()"),
+        }
+    }
+
+    /// Takes the next step of the command.
+    fn decode<'p>(&'p mut self, host: &'p ScriptHost) -> ProgramStep<'p> {
+        let (limits, hash_secret) = (&host.limits, &host.secret);
+        let context = Context { limits, now: self.now, hash_secret, scratch: &self.scratch };
+        let (rest, database) = (&self.command[self.position..], self.decoder.database());
+        let step = self.decoder.next_collected(rest, &context);
+        let out = &mut self.run.buffer;
+        match step {
+            Step::Request { consumed, request, reply, skip } => {
+                self.position = self.command.len().min(self.position + consumed + skip as usize);
+                self.form = reply.form;
+                let Request { key, operation, .. } =
+                    request.with_allowance(Allowance::of(host.memory_bytes()));
+                return ProgramStep::Ask(Ask {
+                    key,
+                    database: Some(database),
+                    operation,
+                    told: Told::AsUsual,
+                });
+            }
+            Step::Answer { answer: Answer::Bytes(bytes), .. } => out.extend_from_slice(bytes),
+            Step::Answer { .. } => {}
+            Step::Channel { .. } => {
+                if self.message_count == MESSAGES_MAX.0
+                    || self.messages.len() + rest.len() > MESSAGES_MAX.1
+                {
+                    DataWriter(out).error("OOM a script publishes at most 256 messages and 2 MiB");
+                } else {
+                    self.messages.extend_from_slice(rest);
+                    self.message_count += 1;
+                    // Nobody has got it yet.
+                    DataWriter(out).integer(0);
+                }
+            }
+            Step::Admin { command: AdminCommand::Denied(denial), reply, .. } => {
+                encode_admin(&reply, AdminAnswer::Forbidden(denial), out);
+            }
+            Step::Admin {
+                command: AdminCommand::Resp(RespQuery::AwaitReplicas { .. }), ..
+            } => {
+                DataWriter(out).integer(0);
+            }
+            step => match nested_program(&step, &self.decoder, &context) {
+                Ok((program, form)) => (self.nested, self.form) = (Some(program), form),
+                Err(error) => DataWriter(out).error(error),
+            },
+        }
+        self.position = self.command.len();
+        ProgramStep::Worked(2 + quantum::of_words(self.command.len()))
+    }
+
+    fn next_nested(&mut self, host: &ScriptHost, context: &ProgramContext) -> ProgramStep<'_> {
+        let room = host.memory_bytes();
+        let nested = self.nested.as_mut().expect("there is one");
+        let response = match nested.next(&ProgramContext { room, room_max: room, ..*context }) {
+            ProgramStep::Ask(ask) => {
+                return ProgramStep::Ask(Ask {
+                    database: ask.database.or(Some(self.decoder.database())),
+                    ..ask
+                });
+            }
+            ProgramStep::Worked(requests) => return ProgramStep::Worked(requests),
+            ProgramStep::NeedsRoom(_) => Response::OutOfMemory,
+            ProgramStep::Done(response) => response,
+        };
+        encode(&Reply::plain(self.form), &response, self.now, &mut self.run.buffer);
+        self.is_nested_done = true;
+        ProgramStep::Worked(1 + quantum::of_input(self.run.buffer.len()))
+    }
+
+    /// As [`Program::answered`].
+    pub(crate) fn answered(&mut self, host: &ScriptHost, response: &Response<'_>) {
+        if let Some(nested) = &mut self.nested {
+            return nested.answered(response);
+        }
+        let out = &mut self.run.buffer;
+        match response {
+            Response::OverAllowance { .. } => DataWriter(&mut self.failure).error(TOO_LONG),
+            _ if out.len() > host.memory_bytes() => DataWriter(&mut self.failure).error(TOO_LONG),
+            _ if self.form.is_part() => self.parts.push_part(self.form, response, out),
+            _ => encode(&Reply::plain(self.form), response, self.now, out),
+        }
+        // An error for one of several keys is that of the command.
+        if let Response::Data(data) = response
+            && data.is_error()
+            && self.form.command().keys.are_many()
+        {
+            self.failure = data.0.to_vec();
+        }
+        if self.position == self.command.len() && !self.failure.is_empty() {
+            *out = mem::take(&mut self.failure);
+        }
+    }
+
+    fn finish(&mut self, answer_bytes_max: usize) -> ProgramStep<'_> {
+        if self.run.buffer.len() > answer_bytes_max {
+            self.refuse("OOM the script has run, but its answer is too long");
+        }
+        if !self.messages.is_empty() {
+            let length = (self.messages.len() as u32).to_le_bytes();
+            self.run.buffer =
+                [&[WITH_MESSAGES][..], &length, &self.messages, &self.run.buffer].concat();
+        }
+        ProgramStep::Done(Response::Data(Data(&self.run.buffer)))
+    }
+}

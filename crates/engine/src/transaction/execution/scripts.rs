@@ -1,0 +1,360 @@
+//! Where a script runs, and how it is answered.
+//!
+//! A script has all keys of the cores of those that it declares; without any, all keys of the node. So it is a
+//! program that locks these cores as a whole.
+//!
+//! Most scripts have keys of one core and end within microseconds. If that core is the one of their connection they
+//! begin at once, without a transaction or a lock. Only one that turns out to be long becomes a transaction, with
+//! the lock that nobody else can have taken meanwhile.
+
+use std::sync::Arc;
+
+use super::{Execution, Purpose, ROOM_BYTES_MIN, Stage, resp};
+use crate::adjusting::limit_deadline;
+use crate::defer::{encoded, write_answer};
+use crate::scripting::{Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_answer};
+use crate::transaction::program::UNDECLARED;
+use crate::transaction::{Phase, Transaction};
+use crate::{BoundedOutput, Engine, Outbox, Session, Upcoming, quantum};
+use ringlane_protocol::command_stats::Failure;
+use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm};
+use ringlane_protocol::{Context, Reply, ReplyForm, Step};
+use ringlane_types::call::Arguments;
+use ringlane_types::command::Access;
+use ringlane_types::data::Data;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::program::{Ask, ProgramNeeds, ProgramStep, Reach, Told};
+use ringlane_types::request::{NEEDS_SLICES, Request, Response};
+use ringlane_types::time::{Deadline, Instant};
+
+pub(super) const SWITCHED_OFF: &str =
+    "ERR scripts are switched off: start the server with --scripts on";
+/// Requests after which a script that has begun at once leaves the rest to other turns.
+const AT_ONCE_REQUESTS: u32 = 512;
+
+/// A request that takes slices, encoded.
+type Pending = Option<(Vec<u8>, Told)>;
+
+impl Engine {
+    /// What a connection asks of scripts.
+    fn script_call<'b>(
+        &mut self,
+        session: &mut Session,
+        (form, command, arguments): (RespForm, RespCommand, Arguments<'b>),
+        database: Database,
+    ) -> ScriptCall<Arguments<'b>> {
+        if form.is_tracked() {
+            command.script_keys(arguments).for_each(|key| self.note_read(session, key));
+        }
+        let user = session.user.as_ref().filter(|user| user.limited_rights().is_some()).cloned();
+        let mut call =
+            ScriptCall { command, arguments, version3: form.version3, database, user, cores: 0 };
+        let cores = self.script_keys(&call).map(|bytes| self.core_of(Key { database, bytes }));
+        call.cores = match cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS)) {
+            0 if command.runs_script() => u64::MAX,
+            cores => cores,
+        };
+        call
+    }
+
+    /// The keys whose cores it has. Any key stands for a pinned database.
+    fn script_keys<'b>(
+        &self,
+        call: &ScriptCall<Arguments<'b>>,
+    ) -> impl Iterator<Item = &'b [u8]> + Clone + use<'b> {
+        let mut declared = call.command.script_keys(call.arguments).peekable();
+        let is_pinned =
+            call.command.runs_script() && self.pinned_databases().contains(call.database);
+        let any = (is_pinned && declared.peek().is_none()).then_some(&b"key"[..]);
+        declared.chain(any)
+    }
+
+    /// Adds a command about scripts, behind all others.
+    pub(super) fn plan_script(
+        &mut self,
+        transaction: &mut Transaction,
+        session: &mut Session,
+        asked: (RespForm, RespCommand, Arguments<'_>),
+        database: Database,
+    ) -> Result<(), &'static str> {
+        let host = self.transactions.scripts.clone().ok_or(SWITCHED_OFF)?;
+        let call = self.script_call(session, asked, database);
+        // Among other commands its answer has as much room as one value.
+        self.plan_script_call(transaction, host, call, self.config.shard.item_bytes_max as usize);
+        Ok(())
+    }
+
+    fn plan_script_call(
+        &self,
+        transaction: &mut Transaction,
+        host: Arc<ScriptHost>,
+        call: ScriptCall<Arguments<'_>>,
+        room_min: usize,
+    ) {
+        let (keys, database) = (self.script_keys(&call), call.database);
+        // It begins at the last core that it locks.
+        let (reach, core) =
+            match keys.clone().map(|bytes| self.core_of(Key { database, bytes })).max() {
+                Some(core) => (Reach::Cores, core),
+                None if call.command.runs_script() => (Reach::Node, self.config.core_count - 1),
+                None => (Reach::Keys, self.config.core),
+            };
+        let needs = ProgramNeeds { room_min, ..needs_of(&call, reach) };
+        let program = Box::new(ScriptProgram::new(host, core, call));
+        self.plan_program(transaction, (program, needs), keys, database);
+    }
+
+    /// Begins a command about scripts. All earlier requests of its connection are answered.
+    pub(super) fn begin_script(
+        &mut self,
+        session: &mut Session,
+        asked: (RespForm, RespCommand, Arguments<'_>),
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let (form, database) = (asked.0, resp(&mut session.decoder).database());
+        // Lent, not shared: all cores would write to its count of references.
+        let host = match self.transactions.scripts.take() {
+            Some(host) if self.service != crate::Service::Refusals => host,
+            host => {
+                let off = format!("-{SWITCHED_OFF}\r\n");
+                let refusal = if host.is_some() { crate::loading::LOADING } else { off.as_bytes() };
+                self.transactions.scripts = host;
+                return self.answer_script(
+                    session,
+                    (form, &Response::Data(Data(refusal))),
+                    context,
+                    out,
+                    outbox,
+                );
+            }
+        };
+        let call = self.script_call(session, asked, database);
+        if !self.may_begin_at_once(&call) {
+            let mut transaction = self.lone_transaction(context, outbox);
+            self.plan_script_call(&mut transaction, Arc::clone(&host), call, 0);
+            transaction.leave_program_alone();
+            if asked.1.runs_script() {
+                await_script(session, asked, context.now, Stage::Planning(transaction));
+            } else {
+                // It has no keys to lock, nor any for replicas.
+                transaction.start(ROOM_BYTES_MIN);
+                transaction.enter(Phase::Following);
+                outbox.transact(self.config.core, transaction);
+                await_script(session, asked, context.now, Stage::Away);
+            }
+        } else {
+            let (needs, here) = (needs_of(&call, Reach::Cores), self.config.core);
+            let logged = self.shard.journal_records().len();
+            session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
+            let mut runner = host.begin(here, call);
+            self.shard.hold_change(true);
+            match self.run_at_once(session, (&host, &mut runner, form), context, out, outbox) {
+                Ok(()) => host.end(here, runner),
+                Err(pending) => {
+                    let mut transaction = self.lone_transaction(context, outbox);
+                    let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
+                    self.plan_program(
+                        &mut transaction,
+                        (program, needs),
+                        std::iter::empty(),
+                        database,
+                    );
+                    self.take_over(&mut transaction, pending, logged);
+                    outbox.transact(here, transaction);
+                    await_script(session, asked, context.now, Stage::Away);
+                }
+            }
+            self.shard.hold_change(self.transactions.is_closed || self.has_locks());
+        }
+        self.transactions.scripts = Some(host);
+    }
+
+    fn may_begin_at_once(&self, call: &ScriptCall<Arguments<'_>>) -> bool {
+        if !call.command.runs_script() {
+            // What needs an interpreter stands in line, so that few are at work.
+            return !matches!(
+                call.command,
+                RespCommand::ScriptLoad | RespCommand::FunctionLoad | RespCommand::FunctionRestore
+            );
+        }
+        let is_here = match self.config.core_count {
+            1 => true,
+            count => count <= u64::BITS && call.cores == 1 << self.config.core,
+        };
+        is_here
+            && self.cluster_part.is_none()
+            && self.transactions.are_none()
+            && self.journal_admits()
+    }
+
+    fn lone_transaction(&self, context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
+        let mut transaction = Box::new(Transaction::new(outbox.asker(0), false));
+        transaction.room_max = super::answer_bytes_max(context);
+        transaction
+    }
+
+    /// Puts the transaction of a script that has begun at once into the state that it would have by now.
+    fn take_over(&mut self, transaction: &mut Transaction, pending: Pending, logged: usize) {
+        transaction.leave_program_alone();
+        transaction.start(ROOM_BYTES_MIN);
+        transaction.enter(Phase::Following);
+        assert!(self.transactions.locks.take_all(transaction.client), "nobody has had a turn");
+        if let Some((request, told)) = pending {
+            transaction.set_due_request(request, (self.config.core, told));
+        }
+        if self.shard.journal_records().len() > logged {
+            self.open_in_journal(transaction);
+        }
+    }
+
+    /// Runs a script and answers it. Fails if it goes on in other turns.
+    fn run_at_once(
+        &mut self,
+        session: &mut Session,
+        (host, runner, form): (&ScriptHost, &mut Runner, RespForm),
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), Pending> {
+        let room = super::answer_bytes_max(context);
+        let (program_context, client) =
+            (self.program_context(context.now, room, room), outbox.asker(0).number());
+        let (mut spent, mut request) = (0u32, Vec::new());
+        let outcome = loop {
+            if spent > AT_ONCE_REQUESTS && !runner.is_done() {
+                break Err(None);
+            }
+            let requests = match runner.next(host, &program_context) {
+                ProgramStep::Worked(requests) => requests,
+                ProgramStep::NeedsRoom(_) => unreachable!("a script does not begin anew"),
+                ProgramStep::Done(response) => {
+                    self.answer_script(session, (form, &response), context, out, outbox);
+                    break Ok(());
+                }
+                ProgramStep::Ask(ask) => {
+                    // The request borrows from the runner, so the response waits here.
+                    let (told, noted) = (ask.told, self.shard.changes_noted());
+                    let Some(requests) = self.perform_at_once(ask, context, &mut request) else {
+                        break Err(Some((request, told)));
+                    };
+                    self.shard.sign_changes(noted, client);
+                    self.shard.tell_changes(noted, told);
+                    runner.answered(
+                        host,
+                        &ringlane_types::codec::decode_response(&request).expect(super::super::OWN),
+                    );
+                    requests
+                }
+            };
+            spent = spent.saturating_add(requests);
+        };
+        session.spend(spent.min(2 * AT_ONCE_REQUESTS));
+        outcome
+    }
+
+    /// Performs a request, and returns for how many it counts; `message` is its response then. If it takes slices,
+    /// `message` is the request.
+    fn perform_at_once(
+        &mut self,
+        ask: Ask<'_>,
+        context: &Context<'_>,
+        message: &mut Vec<u8>,
+    ) -> Option<u32> {
+        let Ask { key, database, mut operation, .. } = ask;
+        if let Some(ttl) = self.config.default_ttl {
+            limit_deadline(&mut operation, Deadline::at(context.now.after(ttl)));
+        }
+        let named = Key { database: database.expect("scripts name it"), bytes: key };
+        let asked = Request { key, hash: KeyHash::of_key(named, context.hash_secret), operation };
+        let request = Request { hash: self.databases().stored_hash(asked.hash), ..asked };
+        let (work, mut needs_slices) = (self.shard.work(), false);
+        let mut keep = |response: &Response<'_>| {
+            needs_slices =
+                matches!(response, Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. });
+            message.resize(ringlane_types::codec::encoded_response_bytes(response), 0);
+            ringlane_types::codec::encode_response(response, message);
+        };
+        if self.config.core_count == 1 || self.owner(&asked) == self.config.core {
+            self.perform_alone(&request, context.now, keep);
+        } else {
+            keep(&Response::Data(Data(UNDECLARED)));
+        }
+        if needs_slices {
+            *message = encoded(&asked);
+            return None;
+        }
+        self.traffic.taken += 1;
+        let work = self.shard.work().wrapping_sub(work);
+        Some(3 + quantum::WORK_WEIGHT * work + quantum::of_input(2 * message.len()))
+    }
+
+    /// Writes the answer of a script, and publishes its messages.
+    pub(super) fn answer_script(
+        &mut self,
+        session: &mut Session,
+        (form, response): (RespForm, &Response<'_>),
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let (mut messages, response) = match *response {
+            Response::Data(data) => {
+                let (messages, answer) = published_and_answer(data);
+                session.spend(quantum::of_input(data.0.len()));
+                (messages, Response::Data(answer))
+            }
+            other => (&b""[..], other),
+        };
+        let reply = Reply::plain(ReplyForm::Resp(form));
+        self.commands.end(Failure::of(&reply.form, &response));
+        write_answer(&reply, &response, &mut session.pipeline, context.now, out);
+        while !messages.is_empty()
+            && let step = RespDecoder::default().next_collected(messages, context)
+            && let Step::Channel { consumed, command, reply } = step.unanswered()
+        {
+            self.perform_on_channel(session, command, &reply, context.now, out, outbox);
+            self.commands.call(&reply.form);
+            messages = &messages[consumed..];
+        }
+    }
+}
+
+fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: Reach) -> ProgramNeeds {
+    ProgramNeeds {
+        reach,
+        writes: call.command.spec().command.access == Access::Write,
+        own_bytes: call.arguments.0.len(),
+        room_min: 0,
+        answer_times: 0,
+        work_times: 0,
+        work_bytes_max: 0,
+        target: None,
+    }
+}
+
+/// Has a connection wait for the transaction of its script.
+fn await_script(
+    session: &mut Session,
+    (form, _, arguments): (RespForm, RespCommand, Arguments<'_>),
+    now: Instant,
+    stage: Stage,
+) {
+    session.upcoming = Upcoming::Transaction(Box::new(Execution {
+        purpose: Purpose::Script,
+        form,
+        commands: arguments.0.to_vec(),
+        count: 0,
+        watched: Vec::new(),
+        database: resp(&mut session.decoder).database(),
+        now,
+        has_conditions: false,
+        has_looked: false,
+        is_begun: false,
+        position: 0,
+        stage,
+        reserved: 0,
+    }));
+}

@@ -1,0 +1,113 @@
+//! Commands about scripts, and the commands that scripts give.
+
+use std::sync::Arc;
+
+use super::arrival::word_count;
+use super::invocation::Invocation;
+use super::{Decoded, Facts, RespDecoder, acl, find};
+use crate::resp::{RespCommand, TransactionCommand};
+use ringlane_types::call::Arguments;
+use ringlane_types::command::{Access, Categories};
+use ringlane_types::key::{Database, Databases, KEY_BYTES_MAX};
+use ringlane_types::program::key_count;
+use ringlane_types::users::User;
+
+/// Most keys of a script: they are all planned in one turn.
+const KEYS_MAX: usize = 4096;
+
+impl RespCommand {
+    /// Whether it is EVAL, SCRIPT or one of their like.
+    #[inline]
+    pub(super) fn is_about_scripts(self) -> bool {
+        self.spec().command.categories.contain(Categories::SCRIPTING)
+    }
+
+    /// Whether it runs a script or function.
+    pub fn runs_script(self) -> bool {
+        self.is_about_scripts() && self.spec().command.access != Access::None
+    }
+
+    /// The keys that it declares, if it runs a script. Libraries pass empty ones for those they do not need.
+    pub fn script_keys(self, arguments: Arguments<'_>) -> impl Iterator<Item = &[u8]> + Clone {
+        let mut rest = arguments.skip(1);
+        let count = if self.runs_script() { key_count(rest.next()) } else { 0 };
+        rest.take(count).filter(|key| (1..=KEY_BYTES_MAX).contains(&key.len()))
+    }
+
+    /// Whether a script may give it. What concerns the connection, the node or all keys it may not.
+    fn is_for_scripts(self) -> bool {
+        use RespCommand::*;
+        match self {
+            Ping | Echo | Time | Select | Publish | SPublish | Role | Wait => true,
+            _ => {
+                self.spec().command.access != Access::None
+                    && self != Watch
+                    && !self.is_about_scripts()
+            }
+        }
+    }
+}
+
+impl<'b> Invocation<'b, '_> {
+    pub(super) fn about_scripts(self) -> Decoded<'b> {
+        match self.command {
+            RespCommand::ScriptHelp | RespCommand::FunctionHelp => return self.on_node(),
+            RespCommand::ScriptExists => drop(self.few_arguments()?),
+            _ => {}
+        }
+        if self.words.count > KEYS_MAX
+            && self.command.script_keys(self.arguments).count() > KEYS_MAX
+        {
+            return Err(format!("ERR a script takes at most {KEYS_MAX} keys").into());
+        }
+        Ok(self.transact(TransactionCommand::Script(self.command, self.arguments)))
+    }
+}
+
+/// The command of an array that a script has made, its words and their number.
+fn scripted(array: &[u8]) -> Option<(RespCommand, usize, Arguments<'_>)> {
+    let (count, line) = word_count(array).ok()??;
+    let mut rest = Arguments(&array[line..]);
+    let command = find(rest.next()?, &mut rest).ok()?;
+    Some((command, count, Arguments(&array[line..])))
+}
+
+impl RespDecoder {
+    /// The decoder of a script that begins in `database`, for a user whose rights are limited or for anybody.
+    pub fn of_script(user: Option<Arc<User>>, database: Database) -> Self {
+        Self { database, ..user.map_or_else(Self::default, Self::of_user) }
+    }
+
+    /// Prepares for a command of a script, which [`RespDecoder::next_collected`] then decodes.
+    ///
+    /// # Errors
+    /// If no script may give it.
+    pub fn admit_scripted(
+        &mut self,
+        array: &[u8],
+        version3: bool,
+    ) -> Result<RespCommand, &'static str> {
+        // The last one may have been too long to be decoded.
+        (self.mode, self.arrival) = Default::default();
+        self.facts.set(Facts::VERSION3, version3);
+        match scripted(array).ok_or("ERR Unknown command called from script")? {
+            (command, count, _) if !command.spec().accepts(count) => {
+                Err("ERR Wrong number of args calling command from script")
+            }
+            (command, ..) if command.is_for_scripts() => Ok(command),
+            _ => Err("ERR This command is not allowed from script"),
+        }
+    }
+
+    /// Whether the user may use a database.
+    pub fn permits_database(&self, database: Database) -> bool {
+        self.limited_rights().is_none_or(|it| it.check_databases(Databases::only(database)).is_ok())
+    }
+
+    /// Whether the user may give a command. `None` if it is none.
+    pub fn permits_scripted(&self, array: &[u8]) -> Option<bool> {
+        let (command, count, words) = scripted(array).filter(|it| it.0.spec().accepts(it.1))?;
+        let permits = |rights| acl::check(rights, command, (count, words), self.database).is_ok();
+        Some(self.limited_rights().is_none_or(permits))
+    }
+}

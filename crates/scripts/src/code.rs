@@ -1,0 +1,178 @@
+//! The text of a script or library, and what its first line says.
+
+use std::ffi::CStr;
+use std::sync::Arc;
+
+/// The SHA-1 of a text in lower-case hexadecimal digits.
+pub(crate) type Digest = [u8; 40];
+
+/// Longest name of a library or function.
+pub(crate) const NAME_BYTES_MAX: usize = 256;
+/// Longest first line that is looked at.
+const LINE_BYTES_MAX: usize = 1024;
+
+pub(crate) const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
+
+pub(crate) fn digest(text: &[u8]) -> Digest {
+    hexadecimal(&sha1_smol::Sha1::from(text))
+}
+
+pub(crate) fn hexadecimal(hash: &sha1_smol::Sha1) -> Digest {
+    let bytes = hash.digest().bytes();
+    std::array::from_fn(|at| {
+        b"0123456789abcdef"[usize::from(bytes[at / 2] >> (4 - at % 2 * 4) & 15)]
+    })
+}
+
+/// Whether a library or function may be called so.
+pub(crate) fn is_name(name: &[u8]) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
+}
+
+/// What a script or function declares. Only `no-writes` changes anything here.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Flags(u8);
+
+impl Flags {
+    const NAMES: [&str; 5] =
+        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+    /// These and the one with this name, if there is one.
+    pub(crate) fn with(self, name: &[u8]) -> Option<Self> {
+        let at =
+            Self::NAMES.iter().position(|known| known.as_bytes().eq_ignore_ascii_case(name))?;
+        Some(Self(self.0 | 1 << at))
+    }
+
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> + Clone {
+        Self::NAMES
+            .into_iter()
+            .enumerate()
+            .filter(move |(at, _)| self.0 >> at & 1 == 1)
+            .map(|it| it.1)
+    }
+
+    pub(crate) fn forbid_writes(self) -> bool {
+        self.0 & 1 == 1
+    }
+}
+
+/// What a library has said of a function.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FunctionFacts {
+    pub(crate) name: String,
+    pub(crate) description: Option<Vec<u8>>,
+    pub(crate) flags: Flags,
+}
+
+/// A script or a library.
+#[derive(Clone, Debug)]
+pub(crate) struct Code {
+    /// Interpreters keep what they have compiled under this. A library that is loaded again has another.
+    pub(crate) number: u64,
+    pub(crate) text: Arc<[u8]>,
+    pub(crate) heading: Heading,
+}
+
+/// What code is.
+#[derive(Clone, Debug)]
+pub(crate) enum Heading {
+    Script { digest: Digest, flags: Flags },
+    Library { name: String },
+}
+
+impl Code {
+    /// A script whose text has this digest. The error is one for the client.
+    pub(crate) fn script(number: u64, text: &[u8], digest: Digest) -> Result<Self, String> {
+        let flags =
+            text.starts_with(b"#!").then(|| script_flags(text)).transpose()?.unwrap_or_default();
+        Ok(Self { number, text: text.into(), heading: Heading::Script { digest, flags } })
+    }
+
+    /// A library. The error is one for the client.
+    pub(crate) fn library(number: u64, text: &[u8]) -> Result<Self, String> {
+        if !text.starts_with(b"#!") {
+            return Err("ERR Missing library metadata".into());
+        }
+        let line = first_line(text).ok_or("ERR Invalid library metadata")?;
+        let mut words = line.split_ascii_whitespace();
+        let engine = &words.next().unwrap_or("#!")[2..];
+        let mut name = None;
+        for word in words {
+            let given = word.split_once('=').filter(|(key, _)| key.eq_ignore_ascii_case("name"));
+            let (_, given) =
+                given.ok_or_else(|| format!("ERR Invalid metadata value given: {word}"))?;
+            if name.replace(given.trim_matches(['"', '\''])).is_some() {
+                return Err(
+                    "ERR Invalid metadata value, name argument was given multiple times".into()
+                );
+            }
+        }
+        let name = name.ok_or("ERR Library name was not given")?;
+        if !is_name(name.as_bytes()) {
+            return Err(format!("ERR {BAD_NAME}"));
+        }
+        if !engine.eq_ignore_ascii_case("lua") {
+            return Err(format!("ERR Engine '{engine}' not found"));
+        }
+        Ok(Self { number, text: text.into(), heading: Heading::Library { name: name.into() } })
+    }
+
+    /// What Lua compiles. The first line stays, empty, so that the others keep their numbers.
+    pub(crate) fn source(&self) -> &[u8] {
+        let end = self.text.starts_with(b"#!").then(|| memchr::memchr(b'\n', &self.text));
+        &self.text[end.flatten().unwrap_or(0)..]
+    }
+
+    /// The digest of a script, or the name of a library.
+    pub(crate) fn name(&self) -> &[u8] {
+        match &self.heading {
+            Heading::Script { digest, .. } => digest,
+            Heading::Library { name } => name.as_bytes(),
+        }
+    }
+
+    /// Those of a script. Of a library, each function has its own.
+    pub(crate) fn flags(&self) -> Flags {
+        match self.heading {
+            Heading::Script { flags, .. } => flags,
+            Heading::Library { .. } => Flags::default(),
+        }
+    }
+
+    pub(crate) fn is_library(&self) -> bool {
+        matches!(self.heading, Heading::Library { .. })
+    }
+
+    /// What errors call its text.
+    pub(crate) fn chunk_name(&self) -> &'static CStr {
+        if self.is_library() { LIBRARY_CHUNK } else { SCRIPT_CHUNK }
+    }
+}
+
+pub(crate) const SCRIPT_CHUNK: &CStr = c"@user_script";
+pub(crate) const LIBRARY_CHUNK: &CStr = c"@user_function";
+
+fn first_line(text: &[u8]) -> Option<String> {
+    let end = memchr::memchr(b'\n', &text[..text.len().min(LINE_BYTES_MAX)])?;
+    Some(String::from_utf8_lossy(&text[..end]).into_owned())
+}
+
+fn script_flags(text: &[u8]) -> Result<Flags, String> {
+    let line = first_line(text).ok_or("ERR Invalid script shebang")?;
+    let mut words = line.split_ascii_whitespace();
+    let engine = words.next().unwrap_or_default();
+    if engine != "#!lua" {
+        return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+    }
+    let mut flags = Flags::default();
+    for word in words {
+        let unknown = || format!("ERR Unknown lua shebang option: {word}");
+        for name in word.strip_prefix("flags=").ok_or_else(unknown)?.split_terminator(',') {
+            let unknown = || format!("ERR Unexpected flag in script shebang: {name}");
+            flags = flags.with(name.as_bytes()).ok_or_else(unknown)?;
+        }
+    }
+    Ok(flags)
+}

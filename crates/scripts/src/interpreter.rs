@@ -1,0 +1,167 @@
+//! What runs on a fiber: one job after another, in a state that lives as long as it stays small.
+
+use ringlane_types::call::Arguments;
+
+use crate::code::{Code, Heading};
+use crate::exchange::{Event, Job, Task};
+use crate::libraries::{self, kept};
+use crate::lua::{Fallible, Halt, Lua, Meter, OwnedState, Raised, Slot, Type};
+use crate::replies::{AnswerWriter, write_line};
+
+/// Garbage that may stay for the next script, beyond as much as is in use.
+const GARBAGE_BYTES: usize = 1 << 20;
+/// What is compiled and what libraries hold may take one part in this many of the memory.
+const KEPT_SHARE: usize = 4;
+/// Longest text of an error.
+const ERROR_BYTES_MAX: usize = 4096;
+
+/// Does jobs until it is dismissed.
+pub(crate) fn serve(meter: &Meter) {
+    let mut state = None;
+    // What was in use after the last collection.
+    let mut kept_bytes = 0;
+    while meter.halted() != Some(Halt::Dismissed) {
+        let job = meter.exchange.job.take().expect("it is resumed with one");
+        meter.exchange.reset();
+        let is_new = state.is_none();
+        let is_sound = state.get_or_insert_with(|| OwnedState::new(meter)).enter(|lua| {
+            let is_ready = !is_new || libraries::install(lua).is_ok();
+            is_ready && work(lua, &job).is_ok()
+        });
+        if !is_sound {
+            // Whoever has interrupted it knows better.
+            let text = b"-ERR the script needs more memory than --script-memory allows\r\n";
+            meter.exchange.buffer.set(text.to_vec());
+        } else if is_new {
+            kept_bytes = meter.bytes();
+        }
+        if is_sound && meter.bytes() > 2 * kept_bytes + GARBAGE_BYTES {
+            let _ = state.as_mut().map(|state| state.enter(|lua| lua.collect_all()));
+            kept_bytes = meter.bytes();
+        }
+        if !is_sound || kept_bytes > meter.bytes_max() / KEPT_SHARE {
+            (state, kept_bytes) = (None, 0);
+        }
+        drop(job);
+        meter.suspend(Event::Done);
+    }
+}
+
+/// Does a job and leaves its answer in the buffer. Fails if it is halted.
+fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
+    let handler = lua.push_kept(kept::HANDLER)?;
+    let compiled = match push_compiled(lua, code) {
+        Ok(compiled) => compiled,
+        Err((_, Raised::Halted)) => return Err(Raised::Halted),
+        Err((doing, _)) => return answer_error(lua, doing, ""),
+    };
+    let Task::Run { function, keys, version3 } = *task else {
+        lua.meter.exchange.buffer.set(b"+OK\r\n".to_vec());
+        return Ok(());
+    };
+    let globals = lua.push_kept(kept::GLOBALS)?;
+    match function {
+        Some(number) => lua.push_element(compiled, number as i32 + 1)?,
+        None => lua.push_copy(compiled)?,
+    };
+    let buffer = lua.meter.exchange.buffer.take();
+    let mut words = Arguments(&buffer);
+    for (name, count) in [("KEYS", keys), ("ARGV", usize::MAX)] {
+        match function {
+            Some(_) => push_words(lua, &mut words, count)?,
+            None => lua.set_field(globals, name, |lua| push_words(lua, &mut words, count))?,
+        }
+    }
+    lua.meter.exchange.buffer.set(buffer);
+    match lua.call(if function.is_some() { 2 } else { 0 }, 1, Some(handler)) {
+        Ok(()) => {
+            let mut out = lua.meter.exchange.buffer.take();
+            out.clear();
+            AnswerWriter { out: &mut out, version3 }.value(lua, lua.top(), 0)?;
+            lua.meter.exchange.buffer.set(out);
+        }
+        Err(Raised::Value) => {
+            let place = lua.meter.exchange.line.get().map(|line| {
+                let (name, chunk) =
+                    (code.name().escape_ascii(), code.chunk_name().to_string_lossy());
+                format!(" script: {name}, on {chunk}:{line}.")
+            });
+            answer_error(lua, "", &place.unwrap_or_default())?;
+        }
+        Err(other) => return Err(other),
+    }
+    // They may be another user's than the next function's.
+    ["KEYS", "ARGV"].into_iter().try_for_each(|name| lua.set_field(globals, name, Lua::push_nil))
+}
+
+/// Pushes a list of the next `count` words.
+fn push_words(lua: &mut Lua<'_>, words: &mut Arguments<'_>, count: usize) -> Fallible {
+    let table = lua.push_table({ *words }.take(count.min(64)).count())?;
+    for (index, word) in (1..).zip(words.take(count)) {
+        lua.push_bytes(word)?;
+        lua.set_element(table, index);
+    }
+    Ok(())
+}
+
+/// Pushes a script, or the functions of a library. An error comes with the beginning of its text.
+fn push_compiled(lua: &mut Lua<'_>, code: &Code) -> Result<Slot, (&'static str, Raised)> {
+    let halted = |_| ("", Raised::Halted);
+    let all = lua.push_kept(kept::COMPILED).map_err(halted)?;
+    lua.push_number(code.number as f64).map_err(halted)?;
+    let found = lua.look_up(all);
+    if lua.is_true(found) {
+        return Ok(found);
+    }
+    let compiling = match code.heading {
+        Heading::Script { .. } => "ERR Error compiling script (new function): ",
+        Heading::Library { .. } => "ERR Error compiling function: ",
+    };
+    lua.compile(code.source(), code.chunk_name()).map_err(|raised| (compiling, raised))?;
+    if code.is_library() {
+        register(lua).map_err(|raised| ("ERR Error registering functions: ", raised))?;
+    }
+    let compiled = lua.top();
+    lua.push_number(code.number as f64).map_err(halted)?;
+    lua.push_copy(compiled).map_err(halted)?;
+    lua.set(all).map_err(halted)?;
+    Ok(compiled)
+}
+
+/// Runs the library at the top of the stack, and pushes the list of its functions.
+fn register(lua: &mut Lua<'_>) -> Fallible {
+    let (library, exchange) = (lua.top(), &lua.meter.exchange);
+    let set_loading = |lua: &mut Lua<'_>, is_loading| {
+        exchange.is_registering.set(is_loading);
+        lua.push_kept(kept::SET_LOADING)?;
+        lua.push_boolean(is_loading)?;
+        lua.call(1, 0, None)
+    };
+    exchange.registered.take();
+    lua.push_table(0)?;
+    lua.keep(kept::REGISTERED);
+    set_loading(lua, true)?;
+    lua.push_copy(library)?;
+    let outcome = lua.call(0, 0, None);
+    set_loading(lua, false)?;
+    outcome?;
+    lua.push_kept(kept::REGISTERED).map(drop)
+}
+
+/// Answers with the error at the top of the stack, between two texts.
+fn answer_error(lua: &mut Lua<'_>, before: &str, after: &str) -> Fallible {
+    let is_table = lua.type_of(lua.top()) == Type::Table;
+    if is_table {
+        lua.push_field(lua.top(), "err")?;
+    }
+    let (before, text) = match lua.printed(lua.top()) {
+        Some(text) if is_table || !before.is_empty() => (before, text),
+        Some(text) => ("ERR ", text),
+        None => ("ERR ", b"unknown error".into()),
+    };
+    let text = [before.as_bytes(), &text[..text.len().min(ERROR_BYTES_MAX)], after.as_bytes()];
+    let mut out = Vec::new();
+    write_line(&mut out, b'-', &text.concat());
+    lua.meter.exchange.buffer.set(out);
+    Ok(())
+}

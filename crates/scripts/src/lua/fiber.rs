@@ -1,0 +1,86 @@
+//! A function that runs on a stack of its own, and can be put aside anywhere.
+
+#![allow(unsafe_code)]
+
+use std::cell::Cell;
+use std::ptr;
+use std::rc::Rc;
+
+use corosensei::stack::DefaultStack;
+use corosensei::{Coroutine, Yielder};
+
+use super::meter::{Halt, Meter};
+use crate::exchange::{Event, Exchange};
+
+/// Lua nests 200 calls of C at most, and our libraries 1,000 levels. Only pages that are touched take memory.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The way from a fiber back to whoever has resumed it.
+#[derive(Debug)]
+pub(super) struct Exit(Cell<*const Yielder<(), Event>>);
+
+impl Exit {
+    pub(super) fn new() -> Self {
+        Self(Cell::new(ptr::null()))
+    }
+
+    /// Puts the fiber aside until it is resumed.
+    pub(super) fn suspend(&self, event: Event) {
+        let yielder = self.0.replace(ptr::null());
+        assert!(!yielder.is_null(), "only a running fiber is suspended");
+        // SAFETY: the pointer is set only while the fiber runs, on whose stack the yielder lies.
+        unsafe { &*yielder }.suspend(event);
+        self.0.set(yielder);
+    }
+}
+
+/// A fiber, and what it shares with its owner.
+pub(crate) struct Fiber {
+    coroutine: Coroutine<(), Event, (), DefaultStack>,
+    meter: Rc<Meter>,
+}
+
+// SAFETY: both references to the meter move together, and its owner only ever borrows it. On the stack lie frames
+// of Lua, which knows no threads, and of this crate, which holds nothing of a thread while it is suspended: no
+// guard of a lock, no thread-local value. The allocator pauses before it calls the system's, not within.
+unsafe impl Send for Fiber {}
+
+impl Fiber {
+    /// One that will run `body`, which must return once it is [dismissed](Halt::Dismissed). `None` if the system has
+    /// no room for its stack.
+    pub(crate) fn new(meter: Meter, body: fn(&Meter)) -> Option<Self> {
+        let meter = Rc::new(meter);
+        let shared = Rc::clone(&meter);
+        let stack = DefaultStack::new(STACK_BYTES).ok()?;
+        let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Event>, ()| {
+            shared.exit.0.set(yielder);
+            body(&shared);
+            shared.exit.0.set(ptr::null());
+        });
+        Some(Self { coroutine, meter })
+    }
+
+    pub(crate) fn meter(&self) -> &Meter {
+        &self.meter
+    }
+
+    pub(crate) fn exchange(&self) -> &Exchange {
+        &self.meter.exchange
+    }
+
+    /// Runs it until it wants something.
+    pub(crate) fn resume(&mut self) -> Event {
+        self.coroutine.resume(()).as_yield().expect("it ends only when it is dismissed")
+    }
+}
+
+impl Drop for Fiber {
+    /// A stack cannot be unwound through Lua, so it runs to its end.
+    fn drop(&mut self) {
+        self.meter.dismiss();
+        debug_assert_eq!(self.meter.halted(), Some(Halt::Dismissed));
+        while !self.coroutine.done() {
+            self.coroutine.resume(());
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The memory and the time that a script takes.
+//!
+//! Whatever takes time passes a *checkpoint* now and then: instructions by Lua's hook, the compiler and the collector
+//! by the allocator, our libraries by counting their steps. There the clock is read and the fiber paused.
+
+#![allow(unsafe_code)]
+
+use std::alloc::{self, Layout};
+use std::cell::Cell;
+use std::ffi::{c_int, c_void};
+use std::ptr;
+use std::time::Duration;
+
+use mlua_sys as ffi;
+
+use super::fiber::Exit;
+use crate::exchange::{Event, Exchange};
+
+/// How long a script runs before others have their turn.
+const SLICE: Duration = Duration::from_micros(200);
+/// Steps from one checkpoint to the next. A step is about an instruction.
+const CHECKPOINT_STEPS: usize = 1000;
+/// Bytes that are copied in the time of a step, and the steps of an allocation.
+const STEP_BYTES: usize = 16;
+const ALLOCATION_STEPS: usize = 8;
+/// One instruction may go through all that a script holds, if it compares strings. The more that is, the sooner the
+/// hook comes: after this many bytes at worst.
+const HOOK_BYTES: usize = 64 << 20;
+/// Instructions between hooks in coroutines, which the allocator cannot reach to hasten them.
+const COROUTINE_INSTRUCTIONS: usize = 16;
+/// The size from which an allocation hastens the hook.
+const LARGE_BYTES: usize = 256 << 10;
+/// What Lua's values need.
+const ALIGNMENT: usize = 8;
+
+/// Why a script is ended. It cannot catch that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    /// It wants more memory than it may have.
+    Memory,
+    /// Its owner says so.
+    Interrupted,
+    /// The fiber is dropped.
+    Dismissed,
+}
+
+/// What allocator, hook and libraries of one interpreter share.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    pub(crate) exchange: Exchange,
+    pub(crate) clock: fn() -> Duration,
+    pub(super) exit: Exit,
+    /// Lua's main thread, while there is one.
+    pub(super) main: Cell<*mut ffi::lua_State>,
+    /// Rust runs, through which Lua must not jump: it is not refused memory.
+    pub(super) is_native: Cell<bool>,
+    bytes: Cell<usize>,
+    bytes_max: usize,
+    halt: Cell<Option<Halt>>,
+    /// Since the last checkpoint.
+    steps: Cell<usize>,
+    checkpoints: Cell<u32>,
+    /// Set by the first checkpoint of a slice: short scripts never read the clock.
+    slice_end: Cell<Option<Duration>>,
+}
+
+impl Meter {
+    pub(crate) fn new(bytes_max: usize, clock: fn() -> Duration, exchange: Exchange) -> Self {
+        Self {
+            exchange,
+            clock,
+            exit: Exit::new(),
+            main: Cell::new(ptr::null_mut()),
+            is_native: Cell::new(true),
+            bytes: Cell::new(0),
+            bytes_max,
+            halt: Cell::new(None),
+            steps: Cell::new(0),
+            checkpoints: Cell::new(0),
+            slice_end: Cell::new(None),
+        }
+    }
+
+    /// Bytes that Lua holds, garbage included.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    pub(crate) fn halted(&self) -> Option<Halt> {
+        self.halt.get()
+    }
+
+    /// Ends the script at its next checkpoint. The first reason stays.
+    pub(crate) fn halt(&self, why: Halt) {
+        self.halt.set(self.halt.get().or(Some(why)));
+    }
+
+    pub(super) fn dismiss(&self) {
+        self.halt.set(Some(Halt::Dismissed));
+    }
+
+    /// Makes it ready for the next job, which goes on with the slice of the last one unless it `is_first`.
+    pub(crate) fn begin(&self, is_first: bool) {
+        self.halt.set(None);
+        self.slice_end.set(self.slice_end.get().filter(|_| !is_first));
+    }
+
+    /// The checkpoints since the last call.
+    pub(crate) fn take_checkpoints(&self) -> u32 {
+        self.checkpoints.take()
+    }
+
+    /// Whether the script may go on and hold `bytes` more. If not, it is halted.
+    #[inline]
+    pub(super) fn admits(&self, bytes: usize) -> bool {
+        if self.bytes.get().saturating_add(bytes) > self.bytes_max {
+            self.halt(Halt::Memory);
+        }
+        self.halt.get().is_none()
+    }
+
+    /// Counts steps, and pauses if it is time.
+    #[inline]
+    pub(super) fn count(&self, steps: usize) {
+        self.steps.set(self.steps.get() + steps);
+        if self.steps.get() >= CHECKPOINT_STEPS {
+            self.checkpoint();
+        }
+    }
+
+    /// Counts the steps of going through `bytes` bytes.
+    #[inline]
+    pub(super) fn count_bytes(&self, bytes: usize) {
+        self.count(1 + bytes / STEP_BYTES);
+    }
+
+    #[cold]
+    fn checkpoint(&self) {
+        let passed = (self.steps.take() / CHECKPOINT_STEPS).max(1) as u32;
+        self.checkpoints.set(self.checkpoints.get().saturating_add(passed));
+        let now = (self.clock)();
+        match self.slice_end.get() {
+            None => self.slice_end.set(Some(now + SLICE)),
+            Some(end) if now < end => {}
+            Some(_) => {
+                self.exit.suspend(Event::Pause);
+                self.slice_end.set(Some((self.clock)() + SLICE));
+            }
+        }
+    }
+
+    /// Puts the fiber aside until its owner has seen to `event`.
+    pub(crate) fn suspend(&self, event: Event) {
+        self.exit.suspend(event);
+    }
+
+    /// Instructions until the next hook of a thread.
+    pub(super) fn instructions(&self, thread: *mut ffi::lua_State) -> c_int {
+        let most =
+            if thread == self.main.get() { CHECKPOINT_STEPS } else { COROUTINE_INSTRUCTIONS };
+        (HOOK_BYTES / self.bytes.get().max(1)).clamp(1, most) as c_int
+    }
+}
+
+/// The meter of a thread of Lua.
+///
+/// # Safety
+/// The thread must be of a state that was made with [`allocate`], whose meter outlives `'m`.
+pub(super) unsafe fn meter_of<'m>(thread: *mut ffi::lua_State) -> &'m Meter {
+    let mut meter = ptr::null_mut();
+    // SAFETY: the allocator's argument is the meter.
+    unsafe {
+        ffi::lua_getallocf(thread, &mut meter);
+        &*meter.cast()
+    }
+}
+
+/// Has the hook of a thread come after this many instructions.
+///
+/// # Safety
+/// As for [`meter_of`].
+pub(super) unsafe fn set_hook(thread: *mut ffi::lua_State, instructions: c_int) {
+    // SAFETY: Lua allows this at any moment.
+    unsafe { ffi::lua_sethook(thread, Some(hook), ffi::LUA_MASKCOUNT, instructions) };
+}
+
+/// # Safety
+/// Only Lua calls it.
+unsafe extern "C-unwind" fn hook(thread: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
+    // SAFETY: `set_hook` has vouched for the thread, and this frame owns nothing.
+    unsafe {
+        let meter = meter_of(thread);
+        meter.checkpoint();
+        if meter.halted().is_some() {
+            unwind(thread);
+        }
+        set_hook(thread, meter.instructions(thread));
+    }
+}
+
+/// Raises the error of a script that is halted, and again at each instruction of whoever catches it. It is an error
+/// of memory, since only that passes by the handler of `xpcall`, which within a hook would run without hooks.
+///
+/// # Safety
+/// As for [`meter_of`]. Lua must have called, and no frame in between may own anything.
+pub(super) unsafe fn unwind(thread: *mut ffi::lua_State) -> ! {
+    // SAFETY: hooks and functions of C have room for a value, and the allocator refuses.
+    unsafe {
+        set_hook(thread, 1);
+        ffi::lua_createtable(thread, 0, 0);
+    }
+    unreachable!("a script that is halted gets no memory");
+}
+
+/// Lua's allocator.
+///
+/// # Safety
+/// `meter` is a [`Meter`], and `block` is null or has come from here with the size `old`.
+pub(super) unsafe extern "C" fn allocate(
+    meter: *mut c_void,
+    block: *mut c_void,
+    old: usize,
+    new: usize,
+) -> *mut c_void {
+    // SAFETY: by the contract.
+    let meter: &Meter = unsafe { &*meter.cast() };
+    if new > old && !meter.admits(new - old) && !meter.is_native.get() {
+        return ptr::null_mut();
+    }
+    meter.count(ALLOCATION_STEPS + new / STEP_BYTES);
+    meter.bytes.set(meter.bytes.get() - old + new);
+    if new >= LARGE_BYTES && !meter.main.get().is_null() {
+        // SAFETY: it is set only while that state lives.
+        unsafe { set_hook(meter.main.get(), 1) };
+    }
+    let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT).expect("within the limit");
+    // SAFETY: a block is given back with its own layout, and no size is zero.
+    let moved = unsafe {
+        match (block.is_null(), new) {
+            (true, 0) => return ptr::null_mut(),
+            (true, _) => alloc::alloc(layout(new)),
+            (false, 0) => {
+                alloc::dealloc(block.cast(), layout(old));
+                return ptr::null_mut();
+            }
+            (false, _) => alloc::realloc(block.cast(), layout(old), new),
+        }
+    };
+    if moved.is_null() {
+        alloc::handle_alloc_error(layout(new));
+    }
+    moved.cast()
+}

@@ -1,0 +1,220 @@
+//! Where Lua and Rust call each other: a state, functions in Rust, and calls of functions in Lua.
+
+#![allow(unsafe_code)]
+
+use std::ffi::{CStr, c_int, c_void};
+use std::{mem, ptr};
+
+use mlua_sys as ffi;
+
+use super::meter::{self, Meter};
+use super::stack::{Fallible, Lua, Raised, Slot};
+
+/// A function of a library. Returns how many values at the top of the stack are its results.
+pub(crate) type Native = fn(&mut Lua<'_>) -> Fallible<Slot>;
+
+/// How many calls are searched for the line of an error.
+const LEVELS_MAX: c_int = 8;
+
+/// A state of Lua, with nothing on its stack between uses.
+pub(crate) struct OwnedState<'m> {
+    main: *mut ffi::lua_State,
+    meter: &'m Meter,
+}
+
+impl<'m> OwnedState<'m> {
+    /// An empty one. A meter has one at a time.
+    pub(crate) fn new(meter: &'m Meter) -> Self {
+        assert!(meter.main.get().is_null() && meter.is_native.get());
+        // SAFETY: the meter outlives the state, and refuses nothing now.
+        let main = unsafe { ffi::lua_newstate(meter::allocate, ptr::from_ref(meter) as *mut _) };
+        meter.main.set(main);
+        Self { main, meter }
+    }
+
+    /// Has `work` done with it.
+    pub(crate) fn enter<T>(&mut self, work: impl FnOnce(&mut Lua<'_>) -> T) -> T {
+        // SAFETY: the state lives, and nothing else uses it.
+        let outcome = work(&mut unsafe {
+            meter::set_hook(self.main, self.meter.instructions(self.main));
+            Lua::of(self.main, self.meter)
+        });
+        // SAFETY: nothing is borrowed from the stack any more.
+        unsafe { ffi::lua_settop(self.main, 0) };
+        outcome
+    }
+}
+
+impl Drop for OwnedState<'_> {
+    fn drop(&mut self) {
+        self.meter.main.set(ptr::null_mut());
+        // SAFETY: nothing uses it. It runs no code, since scripts cannot make objects with finalisers.
+        unsafe { ffi::lua_close(self.main) };
+    }
+}
+
+impl Lua<'_> {
+    /// Pushes a function.
+    pub(crate) fn push_native(&mut self, function: Native) -> Fallible {
+        self.grow()?;
+        // SAFETY: the closure takes the place of its upvalue, which scripts cannot reach.
+        unsafe {
+            ffi::lua_pushlightuserdata(self.thread, function as *mut c_void);
+            ffi::lua_pushcclosure(self.thread, trampoline, 1);
+        }
+        Ok(())
+    }
+
+    /// Opens those of Lua's own libraries that touch nothing outside, and pushes the table of globals.
+    pub(crate) fn open_libraries(&mut self) -> Fallible {
+        for open in [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
+        {
+            self.grow()?;
+            // SAFETY: there is room.
+            unsafe { ffi::lua_pushcclosure(self.thread, open, 0) };
+            self.call(0, 0, None)?;
+        }
+        self.grow()?;
+        // SAFETY: there is room.
+        unsafe { ffi::lua_pushvalue(self.thread, ffi::LUA_GLOBALSINDEX) };
+        Ok(())
+    }
+
+    /// Pops a table, which holds the globals of all that is compiled from now on.
+    pub(crate) fn set_globals(&mut self) {
+        self.expect_table(self.top());
+        self.shrink(1);
+        // SAFETY: it is a table.
+        unsafe { ffi::lua_replace(self.thread, ffi::LUA_GLOBALSINDEX) };
+    }
+
+    /// Pushes the function that `source` is the text of. Compiled code is refused: Lua does not verify it.
+    pub(crate) fn compile(&mut self, source: &[u8], name: &CStr) -> Fallible {
+        if source.starts_with(b"\x1b") {
+            self.push_bytes(b"compiled code cannot be loaded")?;
+            return Err(Raised::Value);
+        }
+        self.grow()?;
+        // SAFETY: the compiler is protected, and leaves one value. Its reader runs no code that could collect the
+        // name, which Lua 5.1 does not anchor.
+        self.protected(|thread| unsafe {
+            ffi::luaL_loadbuffer(thread, source.as_ptr().cast(), source.len(), name.as_ptr())
+        })
+    }
+
+    /// Calls the function below `arguments` values. Its `results`, or its error, take their place.
+    pub(crate) fn call(
+        &mut self,
+        arguments: Slot,
+        results: Slot,
+        handler: Option<Slot>,
+    ) -> Fallible {
+        assert!(arguments >= 0 && (0..=1).contains(&results));
+        self.shrink(arguments + 1);
+        let handler = handler.map_or(0, |slot| self.valid(slot));
+        // SAFETY: the call is protected, and leaves one value at most.
+        self.protected(|thread| unsafe { ffi::lua_pcall(thread, arguments, results, handler) })
+    }
+
+    /// Lets Lua do what catches its own errors and returns a status.
+    fn protected(&mut self, work: impl FnOnce(*mut ffi::lua_State) -> c_int) -> Fallible {
+        self.meter.is_native.set(false);
+        let status = work(self.thread);
+        self.meter.is_native.set(true);
+        // SAFETY: the thread lives.
+        self.top = unsafe { ffi::lua_gettop(self.thread) };
+        self.admit(0)?;
+        if status == 0 { Ok(()) } else { Err(Raised::Value) }
+    }
+
+    /// Collects a little garbage. True if a cycle has ended.
+    pub(crate) fn collect(&mut self) -> Fallible<bool> {
+        self.spend(500)?;
+        // SAFETY: there are no finalisers, and no memory is refused.
+        Ok(unsafe { ffi::lua_gc(self.thread, ffi::LUA_GCSTEP, 0) } == 1)
+    }
+
+    /// Has the hook come at once, also in coroutines that are made until then.
+    pub(crate) fn hasten_hook(&mut self) {
+        // SAFETY: the thread is one of ours.
+        unsafe { meter::set_hook(self.thread, 1) };
+    }
+
+    /// The line at which the innermost of the calling functions is that were compiled under `name`.
+    pub(crate) fn line_in(&self, name: &CStr) -> Option<i32> {
+        // SAFETY: zeros are a valid record, which Lua fills in with a source that ends with a zero.
+        unsafe {
+            let mut frame: ffi::lua_Debug = mem::zeroed();
+            (1..LEVELS_MAX).find_map(|level| {
+                let is_found = ffi::lua_getstack(self.thread, level, &mut frame) != 0
+                    && ffi::lua_getinfo(self.thread, c"Sl".as_ptr(), &mut frame) != 0
+                    && CStr::from_ptr(frame.source) == name;
+                is_found.then_some(frame.currentline)
+            })
+        }
+    }
+}
+
+/// How a function in Rust has ended. Owns nothing: texts are at the top of the stack.
+#[derive(Clone, Copy)]
+enum Ending {
+    Results(Slot),
+    Value,
+    Message,
+    Argument(Slot),
+    Halted,
+}
+
+/// What Lua calls for each function in Rust.
+///
+/// # Safety
+/// Only Lua calls it, as a closure that [`Lua::push_native`] has made.
+unsafe extern "C-unwind" fn trampoline(thread: *mut ffi::lua_State) -> c_int {
+    // SAFETY: the upvalue is a `Native`. This frame owns nothing, so Lua may jump out of it, and `run` leaves what
+    // each ending needs.
+    unsafe {
+        let meter = meter::meter_of(thread);
+        let function = ffi::lua_touserdata(thread, ffi::lua_upvalueindex(1));
+        meter.is_native.set(true);
+        let ending = run(mem::transmute::<*mut c_void, Native>(function), Lua::of(thread, meter));
+        meter.is_native.set(false);
+        match ending {
+            Ending::Results(count) => count,
+            Ending::Value => ffi::lua_error(thread),
+            Ending::Message => {
+                ffi::luaL_where(thread, 1);
+                ffi::lua_insert(thread, -2);
+                ffi::lua_concat(thread, 2);
+                ffi::lua_error(thread)
+            }
+            Ending::Argument(slot) => {
+                ffi::luaL_argerror(thread, slot, ffi::lua_tolstring(thread, -1, ptr::null_mut()))
+            }
+            Ending::Halted => meter::unwind(thread),
+        }
+    }
+}
+
+#[inline(never)]
+fn run(function: Native, mut lua: Lua<'_>) -> Ending {
+    let raised = match function(&mut lua) {
+        Ok(count) => {
+            assert!((0..=lua.top()).contains(&count), "results are on the stack");
+            return Ending::Results(count);
+        }
+        Err(Raised::Value) if lua.top() > 0 => return Ending::Value,
+        Err(raised) => raised,
+    };
+    // SAFETY: the function has returned, so nothing is borrowed from its arguments.
+    let mut lua = unsafe {
+        ffi::lua_settop(lua.thread, 0);
+        Lua::of(lua.thread, lua.meter)
+    };
+    let (ending, text) = match &raised {
+        Raised::Message(text) => (Ending::Message, &**text),
+        Raised::Argument(slot, text) => (Ending::Argument(*slot), &**text),
+        Raised::Value | Raised::Halted => (Ending::Message, "halted"),
+    };
+    // An empty stack fails only those that are halted.
+    lua.push_bytes(text.as_bytes()).map_or(Ending::Halted, |_| ending)
+}

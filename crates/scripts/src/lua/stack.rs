@@ -1,0 +1,367 @@
+//! The stack of a call, with operations that cannot make Lua raise an error: none consults a metatable, and slots,
+//! types and room are checked here.
+
+#![allow(unsafe_code)]
+
+use std::ffi::c_int;
+use std::{ptr, slice};
+
+use mlua_sys as ffi;
+
+use super::meter::Meter;
+
+/// A place on the stack, from 1, or a number of them.
+pub(crate) type Slot = c_int;
+
+/// What may end with an error for the script.
+pub(crate) type Fallible<T = ()> = Result<T, Raised>;
+
+/// An error on its way to Lua.
+#[derive(Debug)]
+pub(crate) enum Raised {
+    /// The value at the top of the stack.
+    Value,
+    /// This text, behind the place of the call.
+    Message(Box<str>),
+    /// What is wrong with an argument.
+    Argument(Slot, Box<str>),
+    /// The script is halted.
+    Halted,
+}
+
+impl<T: Into<Box<str>>> From<T> for Raised {
+    fn from(text: T) -> Self {
+        Self::Message(text.into())
+    }
+}
+
+/// The type of a value. A slot above the top holds nil.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Type {
+    Nil,
+    Boolean,
+    /// `cjson.null`, the only userdata.
+    Null,
+    Number,
+    String,
+    Table,
+    Function,
+    Thread,
+}
+
+impl Type {
+    /// What Lua calls it.
+    pub(crate) fn name(self) -> &'static str {
+        ["nil", "boolean", "userdata", "number", "string", "table", "function", "thread"]
+            [self as usize]
+    }
+}
+
+/// The stack of one call. Its arguments stay where they are for `'a`.
+pub(crate) struct Lua<'a> {
+    pub(super) thread: *mut ffi::lua_State,
+    pub(crate) meter: &'a Meter,
+    pub(super) top: Slot,
+    arguments: Slot,
+    /// Slots that cannot be popped now.
+    floor: Slot,
+    /// Slots that Lua has granted.
+    room: Slot,
+}
+
+impl<'a> Lua<'a> {
+    /// # Safety
+    /// `thread` runs and belongs to `meter`, has room for 20 values, and is used by nothing else for `'a`.
+    pub(super) unsafe fn of(thread: *mut ffi::lua_State, meter: &'a Meter) -> Self {
+        // SAFETY: by the contract.
+        let top = unsafe { ffi::lua_gettop(thread) };
+        Self { thread, meter, top, arguments: top, floor: top, room: top + ffi::LUA_MINSTACK }
+    }
+
+    pub(crate) fn top(&self) -> Slot {
+        self.top
+    }
+
+    /// How many arguments the call has.
+    pub(crate) fn arguments(&self) -> Slot {
+        self.arguments
+    }
+
+    /// Counts steps of work. Others may have their turn meanwhile.
+    #[inline]
+    pub(crate) fn spend(&self, steps: usize) -> Fallible {
+        self.meter.count(steps);
+        self.admit(0)
+    }
+
+    /// Fails, and halts the script, unless it may hold `bytes` beside what Lua holds.
+    #[inline]
+    pub(crate) fn admit(&self, bytes: usize) -> Fallible {
+        if self.meter.admits(bytes) { Ok(()) } else { Err(Raised::Halted) }
+    }
+
+    /// Appends to a buffer that counts as the script's memory.
+    #[inline]
+    pub(crate) fn append(&self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Fallible {
+        self.meter.count_bytes(bytes.len());
+        self.admit(buffer.len() + bytes.len())?;
+        buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Makes room for `count` more values.
+    pub(crate) fn reserve(&mut self, count: Slot) -> Fallible {
+        if count > self.room - self.top {
+            // SAFETY: it reports its failure.
+            if unsafe { ffi::lua_checkstack(self.thread, count) } == 0 {
+                return Err("stack overflow".into());
+            }
+            self.room = self.top + count;
+        }
+        Ok(())
+    }
+
+    /// Accounts for a value that is about to be pushed.
+    #[inline]
+    pub(super) fn grow(&mut self) -> Fallible {
+        self.spend(1)?;
+        if self.top == self.room {
+            self.reserve(1)?;
+        }
+        self.top += 1;
+        Ok(())
+    }
+
+    /// Accounts for values that are about to be popped.
+    pub(super) fn shrink(&mut self, count: Slot) {
+        assert!((0..=self.top - self.floor).contains(&count), "only what was pushed is popped");
+        self.top -= count;
+    }
+
+    pub(super) fn valid(&self, slot: Slot) -> Slot {
+        assert!((1..=self.top).contains(&slot), "the slot is on the stack");
+        slot
+    }
+
+    pub(super) fn expect_table(&self, slot: Slot) {
+        assert_eq!(self.type_of(slot), Type::Table);
+    }
+
+    pub(crate) fn pop(&mut self, count: Slot) {
+        self.shrink(count);
+        // SAFETY: it is lower than before.
+        unsafe { ffi::lua_settop(self.thread, self.top) };
+    }
+
+    pub(crate) fn type_of(&self, slot: Slot) -> Type {
+        if slot > self.top {
+            return Type::Nil;
+        }
+        // SAFETY: the slot is valid.
+        match unsafe { ffi::lua_type(self.thread, self.valid(slot)) } {
+            ffi::LUA_TNIL => Type::Nil,
+            ffi::LUA_TBOOLEAN => Type::Boolean,
+            ffi::LUA_TNUMBER => Type::Number,
+            ffi::LUA_TSTRING => Type::String,
+            ffi::LUA_TTABLE => Type::Table,
+            ffi::LUA_TFUNCTION => Type::Function,
+            ffi::LUA_TTHREAD => Type::Thread,
+            _ => Type::Null,
+        }
+    }
+
+    /// Whether a value is neither nil nor false.
+    pub(crate) fn is_true(&self, slot: Slot) -> bool {
+        // SAFETY: the slot is valid.
+        slot <= self.top && unsafe { ffi::lua_toboolean(self.thread, self.valid(slot)) } != 0
+    }
+
+    /// A number, or what a string says that is one.
+    pub(crate) fn number(&self, slot: Slot) -> Option<f64> {
+        // SAFETY: the slot is valid.
+        unsafe {
+            let is_number =
+                slot <= self.top && ffi::lua_isnumber(self.thread, self.valid(slot)) != 0;
+            is_number.then(|| ffi::lua_tonumber(self.thread, slot))
+        }
+    }
+
+    /// A string.
+    pub(crate) fn bytes(&self, slot: Slot) -> Option<&[u8]> {
+        // SAFETY: the stack does not change while it is borrowed.
+        (self.type_of(slot) == Type::String).then(|| unsafe { self.converted(slot) })
+    }
+
+    /// An argument that is a string, or a number, which becomes one.
+    pub(crate) fn text(&self, slot: Slot) -> Fallible<&'a [u8]> {
+        if slot > self.arguments || !matches!(self.type_of(slot), Type::String | Type::Number) {
+            return Err(self.mismatch(slot, Type::String));
+        }
+        // SAFETY: arguments are never popped, and no string among them is replaced.
+        Ok(unsafe { self.converted(slot) })
+    }
+
+    /// # Safety
+    /// The slot holds a string or a number, and stays as it is for `'s`.
+    unsafe fn converted<'s>(&self, slot: Slot) -> &'s [u8] {
+        let mut length = 0;
+        // SAFETY: strings do not move, and the stack keeps this one from being collected.
+        unsafe {
+            let start = ffi::lua_tolstring(self.thread, slot, &mut length);
+            slice::from_raw_parts(start.cast(), length)
+        }
+    }
+
+    /// The error for an argument of another type.
+    pub(crate) fn mismatch(&self, slot: Slot, wanted: Type) -> Raised {
+        let got = if slot > self.arguments { "no value" } else { self.type_of(slot).name() };
+        Raised::Argument(slot, format!("{} expected, got {got}", wanted.name()).into())
+    }
+
+    /// Pushes the one value that `push` does, and returns its slot.
+    #[inline]
+    fn push(&mut self, push: impl FnOnce(*mut ffi::lua_State)) -> Fallible<Slot> {
+        self.grow()?;
+        push(self.thread);
+        Ok(self.top)
+    }
+
+    pub(crate) fn push_nil(&mut self) -> Fallible<Slot> {
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_pushnil(thread) })
+    }
+
+    pub(crate) fn push_null(&mut self) -> Fallible<Slot> {
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_pushlightuserdata(thread, ptr::null_mut()) })
+    }
+
+    pub(crate) fn push_boolean(&mut self, yes: bool) -> Fallible<Slot> {
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_pushboolean(thread, yes.into()) })
+    }
+
+    pub(crate) fn push_number(&mut self, number: f64) -> Fallible<Slot> {
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_pushnumber(thread, number) })
+    }
+
+    pub(crate) fn push_bytes(&mut self, bytes: &[u8]) -> Fallible<Slot> {
+        self.meter.count_bytes(bytes.len());
+        self.admit(bytes.len())?;
+        let start = if bytes.is_empty() { c"".as_ptr() } else { bytes.as_ptr().cast() };
+        // SAFETY: there is room, and the bytes are copied.
+        self.push(|thread| unsafe { ffi::lua_pushlstring_(thread, start, bytes.len()) })
+    }
+
+    /// Pushes an empty table with room for about this many elements.
+    pub(crate) fn push_table(&mut self, elements: usize) -> Fallible<Slot> {
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_createtable(thread, elements.min(4096) as c_int, 0) })
+    }
+
+    pub(crate) fn push_copy(&mut self, slot: Slot) -> Fallible<Slot> {
+        self.valid(slot);
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_pushvalue(thread, slot) })
+    }
+
+    /// Pushes what [`Lua::keep`] has kept.
+    pub(crate) fn push_kept(&mut self, place: i32) -> Fallible<Slot> {
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_rawgeti_(thread, ffi::LUA_REGISTRYINDEX, place) })
+    }
+
+    /// Pops a value into a place that scripts cannot reach.
+    pub(crate) fn keep(&mut self, place: i32) {
+        self.shrink(1);
+        // SAFETY: the registry is a table.
+        unsafe { ffi::lua_rawseti_(self.thread, ffi::LUA_REGISTRYINDEX, place) };
+    }
+
+    /// What `#` says of a table.
+    pub(crate) fn length(&self, table: Slot) -> i32 {
+        self.expect_table(table);
+        // SAFETY: the slot is valid.
+        unsafe { ffi::lua_objlen(self.thread, table) }.min(i32::MAX as usize - 1) as i32
+    }
+
+    /// Pushes an element of a table.
+    pub(crate) fn push_element(&mut self, table: Slot, index: i32) -> Fallible<Slot> {
+        self.expect_table(table);
+        // Lua subtracts one from it, which must not overflow.
+        if index == i32::MIN {
+            return self.push_nil();
+        }
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_rawgeti_(thread, table, index) })
+    }
+
+    /// Pops an element into a table.
+    pub(crate) fn set_element(&mut self, table: Slot, index: i32) {
+        self.shrink(1);
+        self.expect_table(table);
+        assert!(index > i32::MIN);
+        // SAFETY: the limit of memory comes long before that of a table's size.
+        unsafe { ffi::lua_rawseti_(self.thread, table, index) };
+    }
+
+    /// Replaces the key at the top by its value in a table.
+    pub(crate) fn look_up(&mut self, table: Slot) -> Slot {
+        assert!(self.top > self.floor);
+        self.expect_table(table);
+        // SAFETY: any key can be looked up.
+        unsafe { ffi::lua_rawget_(self.thread, table) };
+        self.top
+    }
+
+    /// Pops a value and its key into a table.
+    pub(crate) fn set(&mut self, table: Slot) -> Fallible {
+        match self.type_of(self.top - 1) {
+            Type::Nil => return Err("table index is nil".into()),
+            Type::Number if self.number(self.top - 1).is_some_and(f64::is_nan) => {
+                return Err("table index is NaN".into());
+            }
+            _ => self.shrink(2),
+        }
+        self.expect_table(table);
+        // SAFETY: the key is valid, and the limit of memory comes long before that of a table's size.
+        unsafe { ffi::lua_rawset(self.thread, table) };
+        Ok(())
+    }
+
+    /// Pushes the metatable of a value, if it has one.
+    pub(crate) fn push_metatable(&mut self, slot: Slot) -> Fallible<Option<Slot>> {
+        self.reserve(1)?;
+        // SAFETY: there is room.
+        let has_one = unsafe { ffi::lua_getmetatable(self.thread, self.valid(slot)) } != 0;
+        self.top += Slot::from(has_one);
+        Ok(has_one.then_some(self.top))
+    }
+
+    /// Shows `visit` the slots of each key and value of a table.
+    ///
+    /// `visit` must neither change the table nor call Lua: else Lua may raise an error, and leak what Rust holds.
+    pub(crate) fn for_each(
+        &mut self,
+        table: Slot,
+        mut visit: impl FnMut(&mut Self, Slot, Slot) -> Fallible,
+    ) -> Fallible {
+        self.expect_table(table);
+        self.reserve(2)?;
+        let (floor, key) = (self.floor, self.push_nil()?);
+        self.floor = key;
+        let mut outcome = Ok(());
+        // SAFETY: there is room, and the key is nil or the one that Lua gave last.
+        while outcome.is_ok() && unsafe { ffi::lua_next(self.thread, table) } != 0 {
+            self.top = key + 1;
+            outcome = self.spend(1).and_then(|()| visit(self, key, key + 1));
+            if outcome.is_ok() {
+                self.pop(self.top - key);
+            }
+        }
+        self.floor = floor;
+        self.top -= Slot::from(outcome.is_ok());
+        outcome
+    }
+}

@@ -1,0 +1,209 @@
+//! The subcommands of SCRIPT and FUNCTION that need no interpreter.
+
+use ringlane_protocol::resp::{RespCommand, dumped, restored};
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+use ringlane_types::glob::Pattern;
+
+use crate::code::Digest;
+use crate::node::{Fate, Scripts};
+use crate::registry::{Library, Policy};
+
+pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+/// What tells a dump of libraries from that of a value: its flags.
+const DUMP_FLAGS: u32 = u32::from_be_bytes(*b"libs");
+
+/// The digest that a client names.
+pub(crate) fn named_digest(word: &[u8]) -> Option<Digest> {
+    Digest::try_from(word).ok().map(|digest| digest.map(|digit| digit.to_ascii_lowercase()))
+}
+
+fn is(word: &[u8], name: &str) -> bool {
+    word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+fn too_many(name: &str) -> String {
+    format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP.")
+}
+
+/// The start of a word of a client, fit for an error.
+pub(crate) fn shown(word: &[u8]) -> impl std::fmt::Display {
+    word[..word.len().min(128)].escape_ascii()
+}
+
+/// The texts of the libraries in a dump, and what becomes of the present ones.
+pub(crate) fn read_dump(mut arguments: Arguments<'_>) -> Result<(Arguments<'_>, Policy), String> {
+    let payload = arguments.next().unwrap_or_default();
+    let policy =
+        match (arguments.next().unwrap_or(b"APPEND"), arguments.next()) {
+            (_, Some(_)) => return Err(too_many("restore")),
+            (word, _) if is(word, "APPEND") => Policy::Append,
+            (word, _) if is(word, "REPLACE") => Policy::Replace,
+            (word, _) if is(word, "FLUSH") => Policy::Flush,
+            _ => return Err(
+                "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
+                    .into(),
+            ),
+        };
+    match restored(payload) {
+        Some((texts, DUMP_FLAGS)) => Ok((Arguments(texts), policy)),
+        _ => Err("ERR payload version or checksum are wrong".into()),
+    }
+}
+
+impl Scripts {
+    /// What FUNCTION DUMP answers.
+    pub fn dump(&self) -> Vec<u8> {
+        let mut texts = Vec::new();
+        self.registry()
+            .libraries
+            .values()
+            .for_each(|it| Arguments::push(&mut texts, &it.code.text));
+        dumped(&texts, DUMP_FLAGS)
+    }
+
+    /// Performs such a command. The error is one for the client.
+    pub(crate) fn manage(
+        &self,
+        command: RespCommand,
+        arguments: Arguments<'_>,
+        answer: &mut DataWriter<'_>,
+    ) -> Result<(), String> {
+        use RespCommand::*;
+        let first = { arguments }.next().unwrap_or_default();
+        match command {
+            ScriptExists => {
+                let registry = self.registry();
+                answer.list(arguments.count());
+                for digest in arguments.map(named_digest) {
+                    answer.integer(digest.is_some_and(|it| registry.script(&it).is_some()).into());
+                }
+            }
+            ScriptShow => {
+                let registry = self.registry();
+                answer.bytes(
+                    &named_digest(first).and_then(|it| registry.script(&it)).ok_or(NO_SCRIPT)?.text,
+                );
+            }
+            ScriptFlush | FunctionFlush => {
+                match arguments.count() {
+                    0 => {}
+                    1 if is(first, "SYNC") || is(first, "ASYNC") => {}
+                    2.. if command == FunctionFlush => return Err(too_many("flush")),
+                    _ => return Err("ERR FLUSH only supports SYNC|ASYNC option".into()),
+                }
+                self.revise(|it| {
+                    if command == ScriptFlush { it.flush_scripts() } else { it.flush_libraries() }
+                });
+                answer.word("OK");
+            }
+            ScriptKill | FunctionKill => {
+                self.kill(command == FunctionKill)?;
+                answer.word("OK");
+            }
+            FunctionDelete if self.revise(|it| it.delete_library(first)) => answer.word("OK"),
+            FunctionDelete => return Err("ERR Library not found".into()),
+            FunctionDump => answer.bytes(&self.dump()),
+            FunctionList => self.list(arguments, answer)?,
+            FunctionStats => self.report(answer),
+            other => unreachable!("{other:?} needs an interpreter"),
+        }
+        Ok(())
+    }
+
+    /// Kills all scripts, or all functions, that take long and have not written.
+    fn kill(&self, functions: bool) -> Result<(), &'static str> {
+        let long = self.long_scripts();
+        let meant = long.iter().filter(|script| script.function.is_some() == functions);
+        let fates: Vec<Fate> =
+            meant.map(|script| *script.fate.get_or_init(|| Fate::Killed)).collect();
+        Err(match (long.is_empty(), fates.is_empty()) {
+            _ if fates.contains(&Fate::Killed) => return Ok(()),
+            (true, _) => "NOTBUSY No scripts in execution right now.",
+            (_, true) if functions => "BUSY what runs is a script: use SCRIPT KILL",
+            (_, true) => "BUSY what runs is a function: use FUNCTION KILL",
+            _ => {
+                "UNKILLABLE the script has written: it runs to its end, or until --script-time-limit"
+            }
+        })
+    }
+
+    fn list(
+        &self,
+        mut arguments: Arguments<'_>,
+        answer: &mut DataWriter<'_>,
+    ) -> Result<(), String> {
+        let (mut with_code, mut pattern) = (false, None);
+        while let Some(word) = arguments.next() {
+            if is(word, "WITHCODE") && !with_code {
+                with_code = true;
+            } else if is(word, "LIBRARYNAME") && pattern.is_none() {
+                let given = arguments.next().ok_or("ERR library name argument was not given")?;
+                let short = Some(given).filter(|given| given.len() <= 1024);
+                pattern = Some(short.and_then(Pattern::new).ok_or("ERR the pattern is too long")?);
+            } else {
+                return Err(format!("ERR Unknown argument {}", shown(word)));
+            }
+        }
+        let mut libraries: Vec<_> = self.registry().libraries.values().cloned().collect();
+        libraries
+            .retain(|library| pattern.as_ref().is_none_or(|it| it.matches(library.code.name())));
+        answer.list(libraries.len());
+        libraries.iter().for_each(|library| describe(library, with_code, answer));
+        Ok(())
+    }
+
+    fn report(&self, answer: &mut DataWriter<'_>) {
+        answer.map(2);
+        answer.bytes(b"running_script");
+        match self.long_scripts().iter().find_map(|it| Some((it.began, it.function.as_ref()?))) {
+            None => answer.null(),
+            Some((began, words)) => {
+                answer.map(3);
+                [b"name", &words[1][..], b"command"]
+                    .into_iter()
+                    .for_each(|word| answer.bytes(word));
+                answer.list(words.len());
+                words.iter().for_each(|word| answer.bytes(word));
+                answer.bytes(b"duration_ms");
+                answer.integer((self.settings.clock)().saturating_sub(began).as_millis() as i64);
+            }
+        }
+        let counts = self.counts();
+        answer.bytes(b"engines");
+        answer.map(1);
+        answer.bytes(b"LUA");
+        answer.map(2);
+        for (name, count) in
+            [("libraries_count", counts.libraries), ("functions_count", counts.functions)]
+        {
+            answer.bytes(name.as_bytes());
+            answer.integer(count as i64);
+        }
+    }
+}
+
+fn describe(library: &Library, with_code: bool, answer: &mut DataWriter<'_>) {
+    answer.map(3 + usize::from(with_code));
+    for word in [b"library_name", library.code.name(), b"engine", b"LUA", b"functions"] {
+        answer.bytes(word);
+    }
+    answer.list(library.functions.len());
+    for function in &library.functions {
+        answer.map(3);
+        [b"name", function.name.as_bytes(), b"description"]
+            .into_iter()
+            .for_each(|it| answer.bytes(it));
+        match &function.description {
+            Some(text) => answer.bytes(text),
+            None => answer.null(),
+        }
+        answer.bytes(b"flags");
+        answer.set(function.flags.names().count());
+        function.flags.names().for_each(|name| answer.word(name));
+    }
+    if with_code {
+        answer.bytes(b"library_code");
+        answer.bytes(&library.code.text);
+    }
+}

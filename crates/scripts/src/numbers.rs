@@ -1,0 +1,39 @@
+//! Numbers as text, in the forms that C gives them.
+
+/// What `%.{digits}g` prints.
+pub(crate) fn general(number: f64, digits: usize) -> String {
+    if !number.is_finite() {
+        return number.to_string().to_lowercase();
+    }
+    let scientific = format!("{number:.*e}", digits - 1);
+    let (mantissa, exponent) = scientific.split_once('e').expect("it is finite");
+    let exponent: i32 = exponent.parse().expect("it was just printed");
+    let trimmed = |text: &str| match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text.to_owned(),
+    };
+    if (-4..digits as i32).contains(&exponent) {
+        trimmed(&format!("{number:.*}", (digits as i32 - 1 - exponent) as usize))
+    } else {
+        format!("{}e{exponent:+03}", trimmed(mantissa))
+    }
+}
+
+/// What Lua makes of a number where it wants a string.
+pub(crate) fn as_lua(number: f64) -> String {
+    general(number, 14)
+}
+
+/// The number, if it is a whole one that fits.
+pub(crate) fn whole(number: f64) -> Option<i64> {
+    (number as i64 as f64 == number && number < i64::MAX as f64).then_some(number as i64)
+}
+
+/// The shortest text that reads back as this number.
+pub(crate) fn exact(number: f64) -> String {
+    if !number.is_finite() || number == 0.0 || (1e-6..1e19).contains(&number.abs()) {
+        return number.to_string().to_lowercase();
+    }
+    let text = format!("{number:e}");
+    if text.contains("e-") { text } else { text.replace('e', "e+") }
+}

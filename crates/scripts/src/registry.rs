@@ -1,0 +1,163 @@
+//! The scripts and libraries that a node knows.
+//!
+//! Scripts are a cache: the oldest are forgotten, and clients send them again when they hear NOSCRIPT. Libraries stay
+//! until they are deleted, so further ones are refused instead.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+use crate::code::{Code, Digest, FunctionFacts};
+
+/// Most scripts that came by EVAL, and by SCRIPT LOAD.
+const SCRIPTS_MAX: [usize; 2] = [500, 4096];
+/// Most bytes of the texts of each kind.
+const SCRIPT_BYTES_MAX: usize = 16 << 20;
+/// Most bytes of all libraries, and most functions: they are listed and dumped at once.
+const LIBRARY_BYTES_MAX: usize = 1 << 20;
+const FUNCTIONS_MAX: usize = 1024;
+
+/// How much a node knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScriptCounts {
+    /// Scripts.
+    pub scripts: usize,
+    /// Libraries.
+    pub libraries: usize,
+    /// Their functions.
+    pub functions: usize,
+    /// Bytes of the texts of both.
+    pub bytes: usize,
+}
+
+/// A library and its functions.
+#[derive(Debug)]
+pub(crate) struct Library {
+    pub(crate) code: Code,
+    pub(crate) functions: Vec<FunctionFacts>,
+}
+
+/// What becomes of the libraries that are there when others are added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Policy {
+    /// They stay, and none may have the name of a new one.
+    Append,
+    /// They make way for new ones of their name.
+    Replace,
+    Flush,
+}
+
+/// Scripts of one kind, the oldest first.
+#[derive(Debug, Default)]
+struct Cache {
+    scripts: HashMap<Digest, Code>,
+    order: VecDeque<Digest>,
+    bytes: usize,
+}
+
+impl Cache {
+    fn remove(&mut self, digest: &Digest) {
+        if let Some(code) = self.scripts.remove(digest) {
+            self.bytes -= code.text.len();
+            let at = self.order.iter().position(|other| other == digest);
+            self.order.remove(at.expect("each is in the order"));
+        }
+    }
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Registry {
+    /// Those that came by EVAL, which cannot push out those that were loaded; and these.
+    caches: [Cache; 2],
+    pub(crate) libraries: BTreeMap<Vec<u8>, Arc<Library>>,
+    /// By their names in lower case: their library, and their number in it.
+    functions: HashMap<Vec<u8>, (Arc<Library>, usize)>,
+}
+
+impl Registry {
+    pub(crate) fn script(&self, digest: &Digest) -> Option<&Code> {
+        self.caches.iter().find_map(|cache| cache.scripts.get(digest))
+    }
+
+    pub(crate) fn add_script(&mut self, code: &Code, is_loaded: bool) {
+        let digest: Digest = code.name().try_into().expect("scripts are named by digests");
+        if is_loaded {
+            self.caches[0].remove(&digest);
+        }
+        if self.script(&digest).is_some() {
+            return;
+        }
+        let cache = &mut self.caches[usize::from(is_loaded)];
+        cache.bytes += code.text.len();
+        cache.scripts.insert(digest, code.clone());
+        cache.order.push_back(digest);
+        while cache.bytes > SCRIPT_BYTES_MAX
+            || cache.order.len() > SCRIPTS_MAX[usize::from(is_loaded)]
+        {
+            cache.remove(&{ cache.order[0] });
+        }
+    }
+
+    pub(crate) fn flush_scripts(&mut self) {
+        self.caches = Default::default();
+    }
+
+    pub(crate) fn function(&self, name: &[u8]) -> Option<&(Arc<Library>, usize)> {
+        self.functions.get(&name.to_ascii_lowercase())
+    }
+
+    /// Adds all of these libraries, or none. The error is one for the client.
+    pub(crate) fn add_libraries(
+        &mut self,
+        added: Vec<Library>,
+        policy: Policy,
+    ) -> Result<(), String> {
+        let mut libraries =
+            if policy == Policy::Flush { BTreeMap::new() } else { self.libraries.clone() };
+        for library in added {
+            let name = library.code.name().to_vec();
+            if libraries.insert(name.clone(), Arc::new(library)).is_some()
+                && policy == Policy::Append
+            {
+                return Err(format!("ERR Library '{}' already exists", name.escape_ascii()));
+            }
+        }
+        let mut functions = HashMap::new();
+        for library in libraries.values() {
+            for (number, FunctionFacts { name, .. }) in library.functions.iter().enumerate() {
+                let place = (Arc::clone(library), number);
+                if functions.insert(name.to_ascii_lowercase().into_bytes(), place).is_some() {
+                    return Err(format!("ERR Function {name} already exists"));
+                }
+            }
+        }
+        let bytes: usize = libraries.values().map(|library| library.code.text.len()).sum();
+        if bytes > LIBRARY_BYTES_MAX || functions.len() > FUNCTIONS_MAX {
+            return Err(format!(
+                "OOM libraries have at most 1 MiB and {FUNCTIONS_MAX} functions in all"
+            ));
+        }
+        (self.libraries, self.functions) = (libraries, functions);
+        Ok(())
+    }
+
+    /// False if there is none of this name.
+    pub(crate) fn delete_library(&mut self, name: &[u8]) -> bool {
+        self.functions.retain(|_, (library, _)| library.code.name() != name);
+        self.libraries.remove(name).is_some()
+    }
+
+    pub(crate) fn flush_libraries(&mut self) {
+        (self.libraries, self.functions) = Default::default();
+    }
+
+    pub(crate) fn counts(&self) -> ScriptCounts {
+        let library_bytes = self.libraries.values().map(|library| library.code.text.len());
+        ScriptCounts {
+            scripts: self.caches.iter().map(|cache| cache.scripts.len()).sum(),
+            libraries: self.libraries.len(),
+            functions: self.functions.len(),
+            bytes: library_bytes.chain(self.caches.iter().map(|cache| cache.bytes)).sum(),
+        }
+    }
+}

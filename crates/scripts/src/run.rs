@@ -1,0 +1,443 @@
+//! One command about scripts after another, each from its arguments to its answer.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{fmt, mem};
+
+use ringlane_protocol::resp::RespCommand;
+use ringlane_types::call::{Arguments, integer};
+use ringlane_types::data::{Data, DataWriter};
+
+use crate::code::{self, Code, Flags};
+use crate::exchange::{Event, Exchange, Job, Task};
+use crate::lua::{Fiber, Halt, Meter};
+use crate::managing::{NO_SCRIPT, named_digest, read_dump, shown};
+use crate::node::{Fate, LongScript, Scripts};
+use crate::registry::{Library, Policy};
+use crate::replies::write_line;
+
+/// Longest script or library: its digest is computed at once.
+const TEXT_BYTES_MAX: usize = 256 << 10;
+/// Most libraries that one command loads.
+const LIBRARIES_MAX: usize = 1024;
+/// How long a library may take to register its functions.
+const LOAD_TIME_LIMIT: Duration = Duration::from_millis(500);
+/// For how many requests the way to a checkpoint counts.
+const CHECKPOINT_REQUESTS: u32 = 8;
+/// Commands of a script from one look at the clock to the next.
+const CALLS_PER_LOOK: u32 = 64;
+/// Scripts and functions that are remembered apart from the node's, and their bytes. Then all are forgotten.
+const KNOWN_MAX: (usize, usize) = (1024, 4 << 20);
+/// Room that the buffer keeps between commands.
+const BUFFER_BYTES_KEPT: usize = 64 << 10;
+
+/// What a [`ScriptRun`] wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptStep {
+    /// The answer to the command in its buffer, in the place of that.
+    Call,
+    /// Whether the user may give the command in its buffer: a boolean, or an error, in the place of that.
+    Check,
+    /// To go on in another turn.
+    Pause,
+    /// Nothing more: its answer is in the buffer.
+    Done,
+}
+
+/// Something that can be run: a script, or a function.
+#[derive(Clone, Debug)]
+struct Callee {
+    code: Arc<Code>,
+    function: Option<usize>,
+    flags: Flags,
+}
+
+/// What follows when the interpreter has done its job.
+#[derive(Debug)]
+enum Stage {
+    /// It has none.
+    Answered,
+    /// The script is noted, and run with these keys and arguments if there are any.
+    Compiling(Arc<Code>, Option<(usize, Vec<u8>)>),
+    /// The first of the texts joins those that are loaded, and after the last all are added.
+    Registering {
+        codes: Vec<Arc<Code>>,
+        loaded: Vec<Library>,
+        policy: Policy,
+    },
+    Running,
+}
+
+/// An interpreter, and the command that it works on.
+pub struct ScriptRun {
+    node: Arc<Scripts>,
+    /// Arguments, commands and answers, in Redis' protocol.
+    pub buffer: Vec<u8>,
+    /// The cores whose keys the script holds: see [`Scripts::busy_cores`].
+    pub cores: u64,
+    fiber: Option<Fiber>,
+    /// Scripts by digest and functions by name, as of this edition of the node's registry.
+    known: [HashMap<Box<[u8]>, Callee>; 2],
+    known_bytes: usize,
+    edition: u64,
+    command: RespCommand,
+    version3: bool,
+    stage: Stage,
+    /// The name of the function and the number of its keys, for who asks what runs.
+    heading: Vec<u8>,
+    may_write: bool,
+    has_written: bool,
+    calls: u32,
+    long: Option<Arc<LongScript>>,
+    /// Why it was interrupted.
+    verdict: Option<&'static str>,
+}
+
+impl ScriptRun {
+    /// One without a command. Its interpreter is made when it is first needed.
+    pub fn new(node: Arc<Scripts>) -> Self {
+        Self {
+            node,
+            buffer: Vec::new(),
+            cores: 0,
+            fiber: None,
+            known: Default::default(),
+            known_bytes: 0,
+            edition: 0,
+            command: RespCommand::Eval,
+            version3: false,
+            stage: Stage::Answered,
+            heading: Vec::new(),
+            may_write: false,
+            has_written: false,
+            calls: 0,
+            long: None,
+            verdict: None,
+        }
+    }
+
+    /// Begins a command of the category `scripting`, for a client that may know `version3` of the protocol.
+    ///
+    /// # Panics
+    /// If the last one is not done.
+    pub fn begin(&mut self, command: RespCommand, arguments: Arguments<'_>, version3: bool) {
+        use RespCommand::*;
+        assert!(self.is_done(), "one command at a time");
+        (self.command, self.version3, self.has_written, self.calls) = (command, version3, false, 0);
+        self.buffer.clear();
+        let outcome = match command {
+            Eval | EvalRo | EvalSha | EvalShaRo | FCall | FCallRo => self.begin_call(arguments),
+            ScriptLoad => self.compile({ arguments }.next().unwrap_or_default(), None),
+            FunctionLoad => self.load(arguments),
+            FunctionRestore => {
+                read_dump(arguments).and_then(|(texts, it)| self.register(texts, it))
+            }
+            _ => self.node.manage(command, arguments, &mut DataWriter(&mut self.buffer)),
+        };
+        outcome.unwrap_or_else(|error| self.fail(&error));
+    }
+
+    /// Whether it has no command that is still to be answered.
+    pub fn is_done(&self) -> bool {
+        matches!(self.stage, Stage::Answered)
+    }
+
+    /// Gives up the room that a long answer has needed.
+    pub fn shrink(&mut self) {
+        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
+            self.buffer = Vec::new();
+        }
+    }
+
+    /// Whether the script wants the answers of version 3.
+    pub fn wants_version3(&self) -> bool {
+        self.fiber.as_ref().is_some_and(|fiber| fiber.exchange().version3.get())
+    }
+
+    /// Notes that the script is about to write. The error says why it must not.
+    pub fn begin_write(&mut self) -> Result<(), &'static str> {
+        if !self.may_write {
+            return Err("ERR Write commands are not allowed from read-only scripts.");
+        }
+        if self
+            .long
+            .as_ref()
+            .is_some_and(|it| *it.fate.get_or_init(|| Fate::HasWritten) == Fate::Killed)
+        {
+            self.watch();
+        }
+        self.has_written = true;
+        self.verdict.map_or(Ok(()), Err)
+    }
+
+    /// For how many requests what it has computed since the last call counts.
+    pub fn take_work(&mut self) -> u32 {
+        let checkpoints = self.fiber.as_ref().map_or(0, |fiber| fiber.meter().take_checkpoints());
+        checkpoints.saturating_mul(CHECKPOINT_REQUESTS)
+    }
+
+    /// Goes on until it wants something.
+    pub fn resume(&mut self) -> ScriptStep {
+        while let Some(fiber) =
+            self.fiber.as_mut().filter(|_| !matches!(self.stage, Stage::Answered))
+        {
+            // While a script is paused the buffer may be anywhere, so it is only ever exchanged.
+            self.buffer = fiber.exchange().buffer.replace(mem::take(&mut self.buffer));
+            let event = fiber.resume();
+            self.buffer = fiber.exchange().buffer.replace(mem::take(&mut self.buffer));
+            self.calls = self.calls.wrapping_add(1);
+            if event == Event::Pause
+                || event != Event::Done && self.calls.is_multiple_of(CALLS_PER_LOOK)
+            {
+                self.watch();
+            }
+            match event {
+                Event::Call => return ScriptStep::Call,
+                Event::Check => return ScriptStep::Check,
+                Event::Pause => return ScriptStep::Pause,
+                Event::Done => self.follow().unwrap_or_else(|error| self.fail(&error)),
+            }
+        }
+        if let Some(long) = self.long.take() {
+            self.node.note_ended(&long);
+        }
+        ScriptStep::Done
+    }
+
+    /// Looks whether a script that takes long has to end. To be called while a command of it takes long, too.
+    pub fn watch(&mut self) {
+        use RespCommand::*;
+        let now = (self.node.settings.clock)();
+        let is_function = matches!(self.command, FCall | FCallRo);
+        let long = self.long.get_or_insert_with(|| {
+            let name = self.command.spec().command.name.to_lowercase().into_bytes();
+            let words = Arguments(&self.heading).map(<[u8]>::to_vec);
+            let long = Arc::new(LongScript {
+                began: now,
+                function: is_function.then(|| [name].into_iter().chain(words).collect()),
+                cores: self.cores,
+                fate: if self.has_written { Fate::HasWritten.into() } else { OnceLock::new() },
+                is_busy: false.into(),
+            });
+            self.node.long_scripts().push(Arc::clone(&long));
+            long
+        });
+        let span = now.saturating_sub(long.began);
+        self.node.note_running(long, span);
+        let verdict = match (long.fate.get(), &self.stage) {
+            (Some(Fate::Killed), _) if is_function => {
+                "ERR Script killed by user with FUNCTION KILL."
+            }
+            (Some(Fate::Killed), _) => "ERR Script killed by user with SCRIPT KILL.",
+            (_, Stage::Registering { .. }) if span > LOAD_TIME_LIMIT => "ERR FUNCTION LOAD timeout",
+            _ if span > self.node.settings.time_limit => {
+                "ERR the script has run for longer than --script-time-limit allows"
+            }
+            _ => return,
+        };
+        self.interrupt(verdict);
+    }
+
+    /// Has the script end with this error, whatever it does. It still has to be resumed until then.
+    pub fn interrupt(&mut self, error: &'static str) {
+        self.verdict.get_or_insert(error);
+        self.fiber.iter().for_each(|fiber| fiber.meter().halt(Halt::Interrupted));
+    }
+
+    fn fail(&mut self, error: &str) {
+        self.stage = Stage::Answered;
+        self.buffer.clear();
+        write_line(&mut self.buffer, b'-', error.as_bytes());
+    }
+
+    fn begin_call(&mut self, mut arguments: Arguments<'_>) -> Result<(), String> {
+        use RespCommand::*;
+        let is_function = matches!(self.command, FCall | FCallRo);
+        let (all, name) = (arguments.0, arguments.next().unwrap_or_default());
+        let keys = match arguments.next().and_then(integer).map(usize::try_from) {
+            None if is_function => Err("ERR Bad number of keys provided"),
+            None => Err("ERR value is not an integer or out of range"),
+            Some(Err(_)) => Err("ERR Number of keys can't be negative"),
+            Some(Ok(keys)) if arguments.take(keys).count() < keys => {
+                Err("ERR Number of keys can't be greater than number of args")
+            }
+            Some(Ok(keys)) => Ok(keys),
+        }?;
+        let callee = match self.command {
+            Eval | EvalRo => match self.find(false, &code::digest(checked(name)?)) {
+                Some(callee) => callee,
+                None => return self.compile(name, Some((keys, arguments.0.to_vec()))),
+            },
+            FCall | FCallRo => self.find(true, name).ok_or("ERR Function not found")?,
+            _ => {
+                named_digest(name).and_then(|digest| self.find(false, &digest)).ok_or(NO_SCRIPT)?
+            }
+        };
+        if self.command == FCallRo && !callee.flags.forbid_writes() {
+            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+        }
+        if is_function {
+            self.heading.clear();
+            self.heading.extend_from_slice(&all[..all.len() - arguments.0.len()]);
+        }
+        self.buffer.extend_from_slice(arguments.0);
+        self.run(callee, keys)
+    }
+
+    /// A script by its digest, or a function by its name.
+    fn find(&mut self, is_function: bool, name: &[u8]) -> Option<Callee> {
+        let edition = self.node.edition();
+        let is_full = self.known[usize::from(is_function)].len() > KNOWN_MAX.0
+            || self.known_bytes > KNOWN_MAX.1;
+        if mem::replace(&mut self.edition, edition) != edition || is_full {
+            (self.known, self.known_bytes) = Default::default();
+        }
+        let known = &mut self.known[usize::from(is_function)];
+        if name.len() > code::NAME_BYTES_MAX {
+            return None;
+        } else if let Some(callee) = known.get(name) {
+            return Some(callee.clone());
+        }
+        let registry = self.node.registry();
+        let (code, function, flags) = if is_function {
+            let (library, number) = registry.function(name)?;
+            (&library.code, Some(*number), library.functions[*number].flags)
+        } else {
+            let code = registry.script(name.try_into().ok()?)?;
+            self.known_bytes += code.text.len();
+            (code, None, code.flags())
+        };
+        // A copy of its own, so that cores do not share the count of references.
+        let callee = Callee { code: Arc::new(code.clone()), function, flags };
+        known.insert(name.into(), callee.clone());
+        Some(callee)
+    }
+
+    /// Runs something with the keys and arguments in the buffer.
+    fn run(&mut self, Callee { code, function, flags }: Callee, keys: usize) -> Result<(), String> {
+        use RespCommand::*;
+        self.may_write = !flags.forbid_writes() && matches!(self.command, Eval | EvalSha | FCall);
+        self.start(code, Task::Run { function, keys, version3: self.version3 }, Stage::Running)
+    }
+
+    fn compile(&mut self, text: &[u8], words: Option<(usize, Vec<u8>)>) -> Result<(), String> {
+        let digest = code::digest(checked(text)?);
+        let known = self.node.registry().script(&digest).cloned();
+        let code = Arc::new(
+            known.map_or_else(|| Code::script(self.node.next_number(), text, digest), Ok)?,
+        );
+        self.start(Arc::clone(&code), Task::Load, Stage::Compiling(code, words))
+    }
+
+    /// `FUNCTION LOAD [REPLACE] text`
+    fn load(&mut self, arguments: Arguments<'_>) -> Result<(), String> {
+        let (mut policy, mut rest) = (Policy::Append, arguments);
+        for _ in 1..arguments.count() {
+            match rest.next().unwrap_or_default() {
+                word if word.eq_ignore_ascii_case(b"REPLACE") => policy = Policy::Replace,
+                word => return Err(format!("ERR Unknown option given: {}", shown(word))),
+            }
+        }
+        self.register(rest, policy)
+    }
+
+    fn register(&mut self, texts: Arguments<'_>, policy: Policy) -> Result<(), String> {
+        if { texts }.nth(LIBRARIES_MAX).is_some() {
+            return Err(format!("OOM a node has at most {LIBRARIES_MAX} libraries"));
+        }
+        let library = |text| Code::library(self.node.next_number(), checked(text)?).map(Arc::new);
+        let codes = texts.map(library).collect::<Result<_, _>>()?;
+        self.register_next(codes, Vec::new(), policy)
+    }
+
+    fn register_next(
+        &mut self,
+        codes: Vec<Arc<Code>>,
+        loaded: Vec<Library>,
+        policy: Policy,
+    ) -> Result<(), String> {
+        if let Some(code) = codes.get(loaded.len()).cloned() {
+            return self.start(code, Task::Load, Stage::Registering { codes, loaded, policy });
+        }
+        let is_load = self.command == RespCommand::FunctionLoad;
+        // A dump names a library without quotes.
+        let reworded = |error: String| if is_load { error } else { error.replace('\'', "") };
+        self.node.revise(|registry| registry.add_libraries(loaded, policy)).map_err(reworded)?;
+        self.buffer.clear();
+        let mut answer = DataWriter(&mut self.buffer);
+        if is_load {
+            answer.bytes(codes[0].name())
+        } else {
+            answer.word("OK")
+        }
+        Ok(())
+    }
+
+    /// Gives the interpreter a job.
+    fn start(&mut self, code: Arc<Code>, task: Task, stage: Stage) -> Result<(), String> {
+        if self.fiber.is_none() {
+            let settings = &self.node.settings;
+            let exchange = Exchange::new(settings.seed.wrapping_add(self.node.next_number() << 40));
+            let meter = Meter::new(settings.memory_bytes, settings.clock, exchange);
+            self.fiber = Fiber::new(meter, crate::interpreter::serve);
+        }
+        let fiber = self.fiber.as_ref().ok_or("OOM the system has no room for an interpreter")?;
+        fiber.meter().begin(self.calls == 0);
+        fiber.exchange().job.set(Some(Job { code, task }));
+        self.stage = stage;
+        Ok(())
+    }
+
+    /// Does what follows a job.
+    fn follow(&mut self) -> Result<(), String> {
+        let stage = mem::replace(&mut self.stage, Stage::Answered);
+        if let Some(verdict) = self.verdict.take() {
+            return Err(verdict.into());
+        }
+        match stage {
+            Stage::Answered | Stage::Running => Ok(()),
+            _ if Data(&self.buffer).is_error() => Ok(()),
+            Stage::Compiling(code, words) => {
+                self.node.registry().add_script(&code, words.is_none());
+                let Some((keys, words)) = words else {
+                    self.buffer.clear();
+                    DataWriter(&mut self.buffer).bytes(code.name());
+                    return Ok(());
+                };
+                self.buffer = words;
+                self.run(Callee { flags: code.flags(), code, function: None }, keys)
+            }
+            Stage::Registering { codes, mut loaded, policy } => {
+                let functions = self.fiber.iter().flat_map(|it| it.exchange().registered.take());
+                let library = Library {
+                    code: (*codes[loaded.len()]).clone(),
+                    functions: functions.collect(),
+                };
+                if library.functions.is_empty() {
+                    return Err("ERR No functions registered".into());
+                }
+                loaded.push(library);
+                self.register_next(codes, loaded, policy)
+            }
+        }
+    }
+}
+
+fn checked(text: &[u8]) -> Result<&[u8], &'static str> {
+    Some(text)
+        .filter(|text| text.len() <= TEXT_BYTES_MAX)
+        .ok_or("ERR a script or library has at most 256 KiB")
+}
+
+impl Drop for ScriptRun {
+    fn drop(&mut self) {
+        self.long.iter().for_each(|long| self.node.note_ended(long));
+    }
+}
+
+impl fmt::Debug for ScriptRun {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ScriptRun").field("command", &self.command).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,144 @@
+//! Ways out of the sandbox and around its limits, among them all that Redis has had.
+
+use super::{ask, eval, node};
+use crate::ScriptRun;
+use ringlane_protocol::resp::RespCommand::{FCall, FunctionLoad};
+
+/// Each script must answer something that contains its text, and leave an interpreter that works.
+fn answer(cases: &[(&str, &str)]) {
+    let run = &mut ScriptRun::new(node());
+    for (script, expected) in cases {
+        let answer = eval(run, script);
+        assert!(answer.contains(expected), "{script}: {answer}");
+        assert_eq!(
+            eval(run, "return #cjson.encode{redis.call('x', 'ab')}"),
+            ":6",
+            "after {script}"
+        );
+    }
+}
+
+#[test]
+fn nothing_reaches_outside() {
+    // CVE-2022-0543 was `package`; CVE-2024-46981 and CVE-2025-46818 need `newproxy` or `setfenv`.
+    let names = "package require module io debug dofile loadfile print newproxy getfenv setfenv";
+    for name in names.split(' ') {
+        answer(&[(&format!("return {name}"), "nonexistent global variable")]);
+    }
+    answer(&[
+        ("return loadstring(string.dump(function() end))", "_"),
+        (
+            "local code = string.dump(function() end) return select(2, load(function() local c = code code = nil return c end))",
+            "compiled code",
+        ),
+        ("\x1bLuaQ", "compiled code"),
+    ]);
+}
+
+#[test]
+fn nothing_is_left_for_the_next_script() {
+    let changes = [
+        "x = 1",
+        "redis.call = nil",
+        "rawset(_G, 'x', 1)",
+        "rawset(string, 'len', 1)",
+        "table.insert(math, 1)",
+        "setmetatable(cjson, {})",
+        "getmetatable('').__index.len = 1",
+        "getmetatable('').__index = {}",
+        "getmetatable(_G).__index.x = 1",
+        "select(2, pairs(string)).len = 1",
+        "for _, t in pairs(_G) do if t == table then t.concat = 1 end end",
+        "loadstring('x = 1')()",
+        "coroutine.wrap(function() x = 1 end)()",
+    ];
+    answer(&changes.map(|script| (script, "Attempt to modify a readonly table")));
+    answer(&[
+        ("cjson.encode_max_depth(1) redis.setresp(3)", "_"),
+        ("return {cjson.encode{{}}, true}", "[{}] :1"),
+    ]);
+    let run = &mut ScriptRun::new(node());
+    ask(
+        run,
+        FunctionLoad,
+        &["#!lua name=a\nredis.register_function('f', function() return ARGV end)"],
+    );
+    ask(run, super::Eval, &["error()", "0", "secret"]);
+    assert!(ask(run, FCall, &["f", "0"]).contains("nonexistent global variable 'ARGV'"));
+}
+
+#[test]
+fn the_known_overflows_are_none() {
+    let many = (0..150).map(|number| format!("a{number},")).collect::<String>();
+    answer(&[
+        // CVE-2024-31449
+        ("return bit.tohex(65535, -2147483648)", "0000FFFF"),
+        // CVE-2025-46817
+        ("return unpack({1}, -2^31, 2^31 - 1)", "too many results"),
+        ("return unpack({1}, 0, 2^31 - 1)", "too many results"),
+        ("return #{unpack({1}, 2^31 - 1, 2^31 - 1)}", ":0"),
+        // CVE-2022-24834, CVE-2018-11218 and CVE-2021-32626
+        ("return cjson.encode(('\\0'):rep(2^20))", "--script-memory"),
+        ("return cmsgpack.unpack('\\219\\255\\255\\255\\255')", "Missing bytes"),
+        ("return cmsgpack.unpack('\\221\\255\\255\\255\\255')", "Missing bytes"),
+        ("return cmsgpack.unpack(('\\1'):rep(9000))", "stack overflow"),
+        ("return cmsgpack.unpack(('\\145'):rep(9000))", "Bad data"),
+        ("return cmsgpack.unpack('\\129\\192\\1')", "index is nil"),
+        ("return cjson.decode(('['):rep(9000))", "too many nested"),
+        ("local a = {} a[1] = a return a", "reached lua stack limit"),
+        // CVE-2018-11219 and CVE-2020-14147
+        ("return struct.unpack('f', 'abcd', -2^31)", "offset must be"),
+        ("return struct.unpack('Lc0', ('\\255'):rep(8))", "too short"),
+        ("return struct.pack('I2147483648', 1)", "overflow"),
+        // CVE-2025-49844
+        (
+            "local n = 0 return load(function() collectgarbage() n = n + 1 return ({'return ', '7'})[n] end, ('x'):rep(50))()",
+            ":7",
+        ),
+        // CVE-2014-5461
+        (
+            &format!(
+                "local function f({many} ...) return ... end for i = 1, 9 do coroutine.wrap(f)() end return 1"
+            ),
+            ":1",
+        ),
+        ("return ('a'):rep(3e5):find(('a?'):rep(3e5))", "too complex"),
+        ("local function f() return ('a'):gsub('a', f) end f()", "stack overflow"),
+        ("local function f() return coroutine.wrap(f)() end f()", "stack overflow"),
+        ("local function f() return 1 + f() end f()", "stack overflow"),
+    ]);
+}
+
+#[test]
+fn no_loop_outlasts_the_time_limit() {
+    let loops = [
+        "while true do end",
+        "while true do pcall(function() while true do end end) end",
+        "local function spin() while true do end end while true do xpcall(spin, spin) end",
+        "local function f() while true do coroutine.resume(coroutine.create(f)) end end f()",
+        "return ('a'):rep(60):find(('a*'):rep(30) .. 'b')",
+        "return ('('):rep(1e5):find('%b()')",
+        "table.insert({}, -2^31 + 1, 1)",
+        "local s = (' '):rep(1e5) while true do cjson.decode(s .. '1') end",
+        "local t = {} for i = 1, 1e4 do t[i] = i end while true do table.sort(t, rawequal) end",
+        "load(function() while true do end end)",
+    ];
+    answer(&loops.map(|script| (script, "--script-time-limit")));
+    answer(&[("return #(''):rep(2^53)", ":0")]);
+}
+
+#[test]
+fn nothing_outgrows_the_memory_limit() {
+    let hogs = [
+        "return ('a'):rep(2^40)",
+        "local s = 'a' while true do pcall(function() s = s .. s end) end",
+        "local t, s = {}, ('a'):rep(1e5) for i = 1, 99 do t[i] = s end return table.concat(t)",
+        "local s = ('a'):rep(1e5) return s:gsub('', {[''] = s})",
+        "local t = {('a'):rep(1e5)} for i = 1, 40 do t = {t, t} end return t",
+        "local t = {('a'):rep(1e5)} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
+        "local t = {('a'):rep(1e5)} for i = 1, 14 do t = {t, t} end return cmsgpack.pack(t)",
+        "local t, s = {}, ('a'):rep(1e5) for i = 1, 99 do t[i] = s end redis.call(unpack(t))",
+        "local s = ('a'):rep(1e6) local function f() local n = 0 string.gsub('ab', '.', function() n = n + 1 return n == 1 and s or f() end) end f()",
+    ];
+    answer(&hogs.map(|script| (script, "--script-memory")));
+}

@@ -1,0 +1,55 @@
+//! Whether scripts run, and what they may take.
+
+use std::time::Duration;
+
+use super::size::Size;
+use super::{ConfigError, MIB, require};
+
+/// The settings of scripts and functions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScriptConfig {
+    /// Whether they run at all.
+    pub are_on: bool,
+    /// Memory of each interpreter in bytes. A script that wants more is ended.
+    pub memory_bytes: u64,
+    /// A script that runs longer is ended.
+    pub time_limit: Duration,
+    /// After this long, clients that would wait for it are told BUSY.
+    pub busy_after: Duration,
+}
+
+impl Default for ScriptConfig {
+    fn default() -> Self {
+        Self {
+            are_on: false,
+            memory_bytes: 64 * MIB,
+            time_limit: Duration::from_secs(30),
+            busy_after: Duration::from_secs(5),
+        }
+    }
+}
+
+impl ScriptConfig {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        // With more, tables and strings could reach the sizes at which Lua's counters overflow.
+        require((MIB..=256 * MIB).contains(&self.memory_bytes), || {
+            format!(
+                "--script-memory of {} is out of range: use 1MiB to 256MiB",
+                Size(self.memory_bytes)
+            )
+        })?;
+        require(!self.time_limit.is_zero(), || {
+            "--script-time-limit of 0 would end every script: give more".into()
+        })
+    }
+
+    /// In words.
+    pub(super) fn describe(&self) -> String {
+        let Self { memory_bytes, time_limit, busy_after, .. } = self;
+        let on = format!(
+            "{} each, busy after {busy_after:?}, ended after {time_limit:?}",
+            Size(*memory_bytes)
+        );
+        if self.are_on { on } else { "off".into() }
+    }
+}
