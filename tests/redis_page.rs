@@ -87,8 +87,10 @@ fn difference(command: RespCommand) -> &'static str {
             "Names have at most 512 bytes. Who is further behind than `--subscriber-queue` is closed."
         }
         BLPop | BRPop | BZPopMin | BZPopMax => {
-            "Not in a cluster. Waits end up to a quarter of a second late."
+            "Its keys are tried one after the other, so in a cluster they need no common tag."
         }
+        XAdd | XTrim => "`~` trims as exactly as `=`, up to its `LIMIT`. See [streams](#streams).",
+        XDel => "At most 256 ids.",
         Multi => "Within `MULTI` it has the transaction discarded, as in Valkey 8.",
         Exec => "In a cluster transactions need keys of one `{tag}`: [see above](#transactions).",
         Watch => "Compares what is there: a key that came and went again has not changed.",
@@ -172,11 +174,8 @@ fn difference(command: RespCommand) -> &'static str {
 
 /// Redis' commands that are missing, by the reason.
 const MISSING: &[(&str, &str)] = &[
-    (
-        "Not written yet",
-        "BLMOVE BLMPOP BRPOPLPUSH BZMPOP PFDEBUG PFSELFTEST XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO \
-         XLEN XPENDING XRANGE XREAD XREADGROUP XREVRANGE XSETID XTRIM",
-    ),
+    ("Not written yet", "PFDEBUG PFSELFTEST XINFO XSETID"),
+    ("Streams have no consumer groups", "XACK XAUTOCLAIM XCLAIM XGROUP XPENDING XREADGROUP"),
     (
         "Nodes have a protocol of their own, and any node answers for any key",
         "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",

@@ -228,3 +228,33 @@ fn long_elements_stay_in_their_list_until_their_clients_have_room() {
     let peak = peaks.map(|(_, bytes)| bytes.parse::<u64>().unwrap()).max().expect("a core");
     assert!(peak < 3 << 20, "{peak} bytes");
 }
+
+#[test]
+fn an_element_is_passed_along_clients_that_wait_to_move_it() {
+    let server = Server::start(&["--cpus", "0,0", "-m", "64"]);
+    let (mut producer, job) = (server.connect(), "j".repeat(30_000));
+    let moves = [["a", "b"], ["b", "c"], ["c", "d"]];
+    let movers = moves.map(|[from, to]| waiter(&server, &["BRPOPLPUSH", from, to, "0"]));
+    let mut last = waiter(&server, &["BLPOP", "d", "0"]);
+    assert_eq!(ask(&mut producer, &["RPUSH", "a", &job]), [":1"]);
+    assert_eq!(answer(&mut last), ["d", &job]);
+    for mut mover in movers {
+        assert_eq!([mover.line(), mover.line()], ["$30000", &job]);
+    }
+    assert_eq!(ask(&mut producer, &["DBSIZE"]), [":0"]);
+}
+
+#[test]
+fn who_comes_later_takes_nothing_from_a_client_that_waits() {
+    let server = Server::start(&["-t", "1", "-m", "64"]);
+    let (mut first, mut second) = (waiter(&server, &["BLPOP", "jobs", "0"]), server.connect());
+    server.wait_for("the first client to wait", |server| {
+        let mut observer = server.connect();
+        observer.send(&command(&["INFO", "clients"]));
+        let mut lines = std::iter::repeat_with(|| observer.line());
+        lines.find(|line| line.starts_with("blocked_clients:")).is_some_and(|it| it.ends_with('1'))
+    });
+    second.send(&[command(&["RPUSH", "jobs", "1"]), command(&["BLPOP", "jobs", "0.01"])].concat());
+    assert_eq!(answer(&mut first), ["jobs", "1"]);
+    assert_eq!([second.line(), second.line()], [":1", "*-1"]);
+}

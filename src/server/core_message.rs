@@ -17,6 +17,7 @@ use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::message::{WaitNote, Waiter};
 use ringlane_engine::{CensusAsker, PrefixCounters, Survey, Transaction};
 use ringlane_protocol::admin_command::Classes;
 use ringlane_protocol::resp::{ClientAction, ClientFilter};
@@ -107,12 +108,10 @@ pub enum CensusMessage {
 /// What the core of a client that waits for an element, its home, and the owners of keys tell each other.
 #[derive(Clone, Debug)]
 pub enum WaitMessage {
-    /// Take an element of a key for client `id`.
+    /// Take an element of a key for a client.
     Pop {
-        /// The client's core.
-        home: u32,
-        /// Its number there.
-        id: u64,
+        /// The client.
+        waiter: Waiter,
         /// What takes the element.
         function: Function,
         /// The key.
@@ -134,38 +133,8 @@ pub enum WaitMessage {
         /// The answer.
         element: Option<Vec<u8>>,
     },
-    /// Tell the client when the key has elements.
-    List {
-        /// The client.
-        client: WaitingClient,
-        /// What will take them.
-        function: Function,
-        /// The key.
-        key: KeyBuf,
-    },
-    /// It has, and it is this client's turn.
-    Ready {
-        /// The client.
-        id: u64,
-    },
-    /// The client waits no longer.
-    Forget {
-        /// The client.
-        client: WaitingClient,
-        /// The key.
-        key: KeyBuf,
-    },
-}
-
-/// A client that waits for an element; who has waited longer is less.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WaitingClient {
-    /// When it began to.
-    pub since: Instant,
-    /// Its core.
-    pub home: u32,
-    /// Its number there.
-    pub id: u64,
+    /// About its place in a list.
+    Note(WaitNote),
 }
 
 /// A query to a core.

@@ -225,7 +225,8 @@ impl Worker {
         more |= self.maintain(event_count);
         self.core.end_part(StallCause::Maintenance);
         self.core.tell_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
-        more |= self.core.tell_waiting(&mut self.mesh);
+        more |=
+            self.core.tell_waiting(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
         more |= self.core.deliver_messages(&mut self.mesh);
         self.core.end_part(StallCause::Notifications);
         more |= self.prefaulter.follow(&mut self.core.engine.shard, now);
@@ -304,14 +305,6 @@ impl Worker {
     /// How long an idle core may sleep: until the coordinator has work, at most until items are
     /// due. In a cluster not for long, since new deadlines may appear meanwhile.
     fn heartbeat_millis(&self) -> u32 {
-        if let Some(at) = self.core.next_wait_end() {
-            let left = at.since(self.core.now).as_millis() as u32;
-            return (left + 1).min(if self.cluster.is_some() {
-                COORDINATION_MILLIS
-            } else {
-                HEARTBEAT_MILLIS
-            });
-        }
         match self.core.engine.next_deadline() {
             Some(at) => (at.since(self.core.now).as_millis() as u32).clamp(2, COORDINATION_MILLIS),
             None => HEARTBEAT_MILLIS,

@@ -8,9 +8,12 @@ const FLOOD: usize = 2000;
 /// Times that a command with a very long answer or argument is sent.
 const FEW: usize = 5;
 
+/// What makes a stream.
+const ENTRIES: (usize, &str) = (FLOOD, "XADD stream 1-* field value");
+
 /// Collections with 8,000 elements, and others with some more that are long.
 pub(crate) const PREPARED: [&str; 8] = [
-    "DEL list hash set ranking",
+    "DEL list hash set ranking stream",
     "RPUSH list {members}",
     "HSET hash {numbered}",
     "SADD set {members}",
@@ -96,6 +99,17 @@ pub(crate) fn largest(command: RespCommand) -> &'static [(usize, &'static str)] 
         ZScan => &[(FEW, "ZSCAN ranking 0 COUNT 100000")],
         BLPop => &[(FLOOD, "BLPOP list 0"), (FEW, "BLPOP {few} list 0")],
         BRPop => &[(FLOOD, "BRPOP list 0")],
+        BLMove => &[(FLOOD, "BLMOVE list new LEFT RIGHT 0")],
+        BRPopLPush => &[(FLOOD, "BRPOPLPUSH list list 0")],
+        BLMPop => &[(1, "BLMPOP 0 1 list LEFT COUNT 8000")],
+        BZMPop => &[(1, "BZMPOP 0 1 ranking MIN COUNT 8000")],
+        XAdd => &[(FLOOD, "XADD stream MAXLEN 1000 * a b"), (FEW, "XADD stream * {numbered}")],
+        XTrim => &[ENTRIES, (1, "XTRIM stream MAXLEN 0")],
+        XDel => &[ENTRIES, (FLOOD, "XDEL stream 1-700 1-1500")],
+        XLen => &[ENTRIES, (FLOOD, "XLEN stream")],
+        XRange => &[ENTRIES, (FEW, "XRANGE stream - +")],
+        XRevRange => &[ENTRIES, (FEW, "XREVRANGE stream + -")],
+        XRead => &[ENTRIES, (FEW, "XREAD BLOCK 1 STREAMS stream stream 0 0")],
         BZPopMin => &[(FLOOD, "BZPOPMIN ranking 0")],
         BZPopMax => &[(FLOOD, "BZPOPMAX ranking 0")],
         _ => unreachable!("{command:?} is not about collections"),

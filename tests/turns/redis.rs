@@ -249,7 +249,8 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         | ZIncrBy | ZRem | ZCard | ZScore | ZMScore | ZRank | ZRevRank | ZCount | ZLexCount
         | ZRange | ZRangeByScore | ZRangeByLex | ZRevRange | ZRevRangeByScore | ZRevRangeByLex
         | ZPopMin | ZPopMax | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex | ZRandMember
-        | ZScan | BLPop | BRPop | BZPopMin | BZPopMax => collections::largest(command),
+        | ZScan | BLPop | BRPop | BZPopMin | BZPopMax | BLMove | BRPopLPush | BLMPop | BZMPop
+        | XAdd | XTrim | XDel | XLen | XRange | XRevRange | XRead => collections::largest(command),
         // What needs another word: an unknown one is refused, however long.
         Object => &[(LONG, "OBJECT {key}"), (1, "OBJECT {names}")],
         ObjectEncoding => &[(FLOOD, "OBJECT ENCODING long"), (LONG, "OBJECT ENCODING {key}")],

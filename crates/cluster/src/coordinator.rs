@@ -113,6 +113,7 @@ mod topology;
 mod tracking;
 mod transaction;
 mod transaction_keys;
+mod waiting;
 mod writing;
 
 use anti_entropy::AntiEntropy;
@@ -188,6 +189,9 @@ pub trait Effects {
 
     /// Clients that keep the value of `key`, or without one any value, are to forget it.
     fn invalidate(&mut self, _key: Option<Key<'_>>) {}
+
+    /// Another node tells of a client that waits for elements.
+    fn note_wait(&mut self, _note: super::message::WaitNote) {}
 
     /// Everything this core gained up to the roster of this epoch has been copied.
     fn ranges_complete(&mut self, epoch: u64);

@@ -30,12 +30,14 @@ mod outcome;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod wait;
 
 pub use collection::CollectionMessage;
 pub use lease::LeaseMessage;
 pub use node::NodeMessage;
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{Entry, TransactionMessage};
+pub use wait::{WaitNote, Waiter};
 
 /// An operation in its coordinator's table, to route the answer. Never reused for another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -34,6 +34,7 @@ mod showing;
 mod slices;
 mod sorted_sets;
 mod soundness;
+mod streams;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -155,7 +156,7 @@ impl Collection {
 
 fn layout_of(value_type: ValueType) -> Layout {
     match value_type {
-        ValueType::List => Layout::Listed,
+        ValueType::List | ValueType::Stream => Layout::Listed,
         ValueType::Set => Layout::Member,
         ValueType::Hash => Layout::Field,
         ValueType::SortedSet => Layout::Ranked,
@@ -202,7 +203,7 @@ impl<M: Memory> Run<'_, '_, M> {
         use Function::*;
         match function {
             LPush => self.push(true, false),
-            RPush => self.push(false, false),
+            RPush | XLoad => self.push(false, false),
             LPushX => self.push(true, true),
             RPushX => self.push(false, true),
             LPop => self.pop(true),
@@ -257,6 +258,12 @@ impl<M: Memory> Run<'_, '_, M> {
             GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored => {
                 self.search_places(function)
             }
+            XAdd => self.add_entry(),
+            XTrim => self.trim_entries(),
+            XDel => self.delete_entries(),
+            XLen => self.count_entries(),
+            XRange | XRevRange => self.entry_range(function == XRevRange),
+            XLastId => self.show_last_id(),
             _ => unreachable!("{function:?} works on no collection"),
         }
     }

@@ -190,6 +190,11 @@ impl<M: Memory> Run<'_, '_, M> {
                 _ => return Err(SYNTAX),
             }
         }
+        if rank == i64::MIN {
+            return Err(
+                "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+            );
+        }
         if rank == 0 {
             return Err(
                 "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second \

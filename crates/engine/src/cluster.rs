@@ -19,6 +19,7 @@ use ringlane_cluster::coordinator::{Census, ClientRef, Coordinator, Effects, Tur
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_cluster::message::Messages;
+use ringlane_cluster::message::WaitNote;
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::version::Version;
 use ringlane_ring::Point;
@@ -116,6 +117,7 @@ struct Answers {
     /// What clients of other nodes have published.
     publications: Vec<Publication>,
     invalidated: Invalidated,
+    wait_notes: Vec<WaitNote>,
     censuses: Vec<(CensusAsker, Census)>,
 }
 
@@ -168,6 +170,10 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
 
     fn invalidate(&mut self, key: Option<Key<'_>>) {
         self.answers.invalidated.add(key);
+    }
+
+    fn note_wait(&mut self, note: WaitNote) {
+        self.answers.wait_notes.push(note);
     }
 
     fn ranges_complete(&mut self, epoch: u64) {
@@ -441,6 +447,13 @@ impl Engine {
     pub fn take_publications(&mut self) -> Vec<Publication> {
         let cluster_part = self.cluster_part.as_mut();
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.answers.publications))
+    }
+
+    /// Takes what other nodes have told of clients that wait for elements.
+    #[inline]
+    pub fn take_wait_notes(&mut self) -> Vec<WaitNote> {
+        let cluster_part = self.cluster_part.as_mut();
+        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.answers.wait_notes))
     }
 
     /// Takes the keys that have changed on other nodes, for the clients of all cores that keep values.

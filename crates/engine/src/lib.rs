@@ -68,6 +68,7 @@ mod timing;
 mod tracking;
 mod traffic;
 mod transaction;
+mod waiting_lists;
 
 pub use asked_keys::AskedKeys;
 pub use authorizing::{Denials, Denied};
@@ -93,9 +94,10 @@ pub use survey::{BIG_KEYS_PER_TYPE, BigKey, Survey, Surveyor};
 pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use traffic::Traffic;
-pub use transaction::Transaction;
 use transaction::Transactions;
 use transaction::execution::Execution;
+pub use transaction::{Transaction, WaitAttempt};
+pub use waiting_lists::{PLACE_BYTES, RENEW_EVERY, Stock, WaitingLists};
 
 /// Accepts requests for other cores.
 pub trait Outbox: PeerOutbox {

@@ -100,6 +100,8 @@ fn changes_items(command: &AdminCommand<'_>) -> bool {
     matches!(
         command,
         AdminCommand::FlushAll { .. }
-            | AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::SwapDatabases(_))
+            | AdminCommand::Resp(
+                RespQuery::Pop(_) | RespQuery::Await(_) | RespQuery::SwapDatabases(_)
+            )
     )
 }

@@ -65,7 +65,10 @@ pub(super) fn tell_lone_call(
     pipeline: &Pipeline,
     outbox: &mut impl Outbox,
 ) {
-    let count = u32::from(!matches!(command, Some(AdminCommand::Resp(RespQuery::Pop(_)))));
+    let count = u32::from(!matches!(
+        command,
+        Some(AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::Await(_)))
+    ));
     let calls = TimedCalls::new(CommandId::of(&reply.form), count, b"", pipeline);
     outbox.time(&TimedCalls { are_pending: true, is_lone: true, ..calls });
 }

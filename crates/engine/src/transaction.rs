@@ -41,6 +41,7 @@ use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
 
+mod attempt;
 mod clustered;
 pub(crate) mod execution;
 mod flush;
@@ -56,6 +57,7 @@ mod saving;
 mod script;
 mod transfer;
 
+pub use attempt::WaitAttempt;
 use clustered::{Asking, Replicating};
 use flush::OnAllKeys;
 use locks::Locks;
@@ -86,6 +88,8 @@ pub struct Transaction {
     is_inspection: bool,
     /// It is a single request of a pipeline.
     is_lone: bool,
+    /// It is an attempt of the wait with this number.
+    wait: Option<u64>,
     /// The journal has a part of its changes.
     is_open: bool,
     /// The request that is due, if a part of it has been performed.
@@ -236,6 +240,7 @@ impl Transaction {
             number: 0,
             is_inspection,
             is_lone: false,
+            wait: None,
             is_open: false,
             unfinished: None,
             transfer: None,

@@ -233,6 +233,7 @@ fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
     // What lies in blocks is no value.
     let is_packed = !item.value.is_empty();
     match item.value_type {
+        ValueType::Stream => b"stream",
         _ if is_packed => b"listpack",
         ValueType::List => b"quicklist",
         ValueType::SortedSet => b"skiplist",

@@ -23,6 +23,7 @@ mod reader;
 mod running;
 mod selection;
 mod sort;
+mod stream_read;
 mod target;
 
 use asker::{Step, Work};
@@ -33,6 +34,10 @@ const WORK_BYTES_MAX: usize = 2 << 20;
 
 /// The program for a command. Arguments that make no sense are its answer.
 pub fn start(call: ProgramCall<'_>) -> Box<dyn Program> {
+    if let ProgramKind::XRead | ProgramKind::XAwait = call.kind {
+        let waits = call.kind == ProgramKind::XAwait;
+        return Box::new(stream_read::StreamRead::new(call.arguments, waits));
+    }
     Box::new(running::Running::new(call, begin))
 }
 
@@ -45,6 +50,7 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     let has_patterns = call.patterns().next().is_some();
     let answer_times = match call.kind {
         LMove | RPopLPush => 1,
+        XRead | XAwait => 4,
         SInterCard | ZInterCard | PfCount => 0,
         _ if call.target().is_some() => 0,
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
@@ -63,7 +69,7 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
         own_bytes: call.arguments.0.len(),
         room_min: 0,
         answer_times,
-        work_times: if call.kind.takes() { 0 } else { HELD_TIMES },
+        work_times: if call.kind.takes() || call.kind == XRead { 0 } else { HELD_TIMES },
         work_bytes_max: WORK_BYTES_MAX,
         target: call.target().and_then(place).map(|at| (at, gain)),
     }

@@ -84,7 +84,8 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                     "permissions go by the command of the answer"
                 );
                 assert!(spec.categories.contain(needed), "{} needs {needed:?}", spec.name);
-                let takes = matches!(command, AdminCommand::Resp(RespQuery::Pop(_)));
+                let takes =
+                    matches!(command, AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::Await(_)));
                 (consumed, if takes { Access::Write } else { Access::None })
             }
             Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => {
@@ -120,7 +121,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
         RespQuery::Channels(_) => Categories::PUBSUB,
         RespQuery::Keys(..) => Categories::KEYSPACE.and(Categories::DANGEROUS),
         RespQuery::SwapDatabases(_) => FLUSH,
-        RespQuery::Pop(_) => Categories::BLOCKING,
+        RespQuery::Pop(_) | RespQuery::Await(_) => Categories::BLOCKING,
         RespQuery::Stalls(_) => ADMIN,
         RespQuery::ItemCount(_) | RespQuery::Scan(..) => Categories::KEYSPACE,
         RespQuery::Cluster(ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..)) => {

@@ -52,6 +52,10 @@ pub(crate) const SORT: Categories = Categories::LIST
     .and(Categories::SORTED_SET)
     .and(Categories::SLOW)
     .and(Categories::DANGEROUS);
+pub(crate) const READ_STREAM: Categories =
+    Categories::READ.and(Categories::STREAM).and(Categories::FAST);
+pub(crate) const WRITE_STREAM: Categories =
+    Categories::WRITE.and(Categories::STREAM).and(Categories::FAST);
 pub(crate) const WAIT_LIST: Categories = Categories::WRITE.and(Categories::LIST).and(WAIT);
 pub(crate) const WAIT_SORTED_SET: Categories =
     Categories::WRITE.and(Categories::SORTED_SET).and(WAIT);

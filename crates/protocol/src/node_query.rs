@@ -4,6 +4,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Function};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Database;
+use ringlane_types::program::ProgramCall;
 
 /// A command for the node whose answer is data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +70,8 @@ pub enum RespQuery<'b> {
     Channels(ChannelQuery<'b>),
     /// BLPOP and its like: takes an element of the first of some keys that has one, or waits.
     Pop(PopQuery<'b>),
+    /// BLMOVE and its like: run a program until it finds something.
+    Await(ProgramQuery<'b>),
     /// KEYS: all keys of a database that match this pattern.
     Keys(Database, &'b [u8]),
     /// CLUSTER KEYSLOT: the slot of this key.
@@ -188,6 +191,17 @@ pub struct PopQuery<'b> {
     pub database: Database,
     /// The keys.
     pub keys: Arguments<'b>,
+    /// How long to wait, in milliseconds; 0 forever.
+    pub millis: u64,
+}
+
+/// Which program to run, and how long to wait for it to find something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProgramQuery<'b> {
+    /// The program. It answers null if it finds nothing.
+    pub call: ProgramCall<'b>,
+    /// Where its keys are.
+    pub database: Database,
     /// How long to wait, in milliseconds; 0 forever.
     pub millis: u64,
 }

@@ -26,6 +26,7 @@ mod chunks;
 mod long_call;
 mod moving;
 mod replicas;
+mod stock;
 
 use chunks::Chunks;
 pub use long_call::LongCall;

@@ -217,6 +217,7 @@ pub(super) fn adding_call(value_type: ValueType, content: &[u8]) -> (Function, V
     }
     let function = match value_type {
         ValueType::List => Function::RPush,
+        ValueType::Stream => Function::XLoad,
         ValueType::Set => Function::SAdd,
         ValueType::Hash => Function::HSet,
         ValueType::SortedSet => Function::ZAdd,

@@ -62,6 +62,7 @@ impl<'b> Call<'b> {
                 true
             }
             ZRange | ZRangeByScore | ZRangeByLex => true,
+            XRange | XRevRange => true,
             GeoSearch | GeoRadius | GeoRadiusByMember => true,
             GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored => true,
             ZRevRange | ZRevRangeByScore | ZRevRangeByLex => true,
@@ -83,7 +84,14 @@ impl<'b> Call<'b> {
             || (self.function.value_type() != ValueType::String && self.has_many_arguments())
             || matches!(
                 self.function,
-                LInsert | LRem | LTrim | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex
+                LInsert
+                    | LRem
+                    | LTrim
+                    | XTrim
+                    | XDel
+                    | ZRemRangeByRank
+                    | ZRemRangeByScore
+                    | ZRemRangeByLex
             )
     }
 }
@@ -125,6 +133,7 @@ impl Function {
             64..96 => ValueType::Hash,
             96..128 => ValueType::Set,
             128..192 => ValueType::SortedSet,
+            230..240 => ValueType::Stream,
             _ => ValueType::String,
         }
     }
@@ -332,6 +341,22 @@ functions! {
     PfAdd = 192, Write;
     /// Returns about how many different elements a HyperLogLog has seen.
     PfCount = 193, Read;
+    /// Adds an entry to a stream, at the time that is its first argument.
+    XAdd = 230, Write;
+    /// Removes the oldest entries of a stream.
+    XTrim = 231, Write;
+    /// Removes entries of a stream.
+    XDel = 232, Write;
+    /// Returns the number of entries of a stream.
+    XLen = 233, Read;
+    /// Returns entries of a stream.
+    XRange = 234, Read;
+    /// Returns entries of a stream, the last one first.
+    XRevRange = 235, Read;
+    /// Returns the greatest id that a stream has had.
+    XLastId = 236, Read;
+    /// Adds elements to a stream as they were saved.
+    XLoad = 237, Write;
 }
 
 /// How the bits of several values are combined.

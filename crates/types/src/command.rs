@@ -151,6 +151,8 @@ categories! {
     HASH "hash" = 15;
     /// Works on sorted sets.
     SORTED_SET "sortedset" = 16;
+    /// Works on streams.
+    STREAM "stream" = 24;
     /// Works on places.
     GEO "geo" = 17;
     /// Works on HyperLogLogs.

@@ -113,6 +113,12 @@ events! {
     GeoSearchStore = "geosearchstore", 'z';
     /// It is what was found within a radius.
     GeoRadiusStore = "georadiusstore", 'z';
+    /// Its stream has an entry more.
+    XAdd = "xadd", 't';
+    /// Its oldest entries were removed.
+    XTrim = "xtrim", 't';
+    /// Some of its entries were removed.
+    XDel = "xdel", 't';
     /// It was removed.
     Deleted = "del", 'g';
     /// It has another deadline.
@@ -155,6 +161,9 @@ impl KeyEvent {
                 Function::ZIncrBy => Self::ZIncr,
                 Function::LPop => Self::LPop,
                 Function::RPop => Self::RPop,
+                Function::XAdd => Self::XAdd,
+                Function::XTrim => Self::XTrim,
+                Function::XDel => Self::XDel,
                 Function::LSet => Self::LSet,
                 Function::LInsert => Self::LInsert,
                 Function::LRem => Self::LRem,
@@ -230,8 +239,8 @@ impl KeyChange {
     }
 }
 
-/// The letters of Redis' setting `notify-keyspace-events`, in the order in which it shows them. Those for
-/// streams and modules have no events here.
+/// The letters of Redis' setting `notify-keyspace-events`, in the order in which it shows them. That for
+/// modules has no events here.
 const LETTERS: &str = "g$lshzxetdnKE";
 /// How many of them `A` stands for.
 const ALL_LETTERS: u32 = 10;

@@ -21,6 +21,7 @@ pub mod log_limiter;
 mod marks;
 pub mod program;
 pub mod request;
+pub mod stream_id;
 pub mod time;
 pub mod transaction;
 pub mod users;

@@ -16,8 +16,10 @@ use crate::request::{Operation, Response};
 use crate::time::Instant;
 
 mod call;
+mod stream_reading;
 
 pub use call::{ProgramCall, ProgramKind, Reach, key_count};
+pub use stream_reading::StreamReading;
 
 /// A command on several keys, at work.
 pub trait Program: Debug + Send {

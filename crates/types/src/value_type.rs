@@ -15,11 +15,14 @@ pub enum ValueType {
     Hash = 3,
     /// Different strings in the order of their scores.
     SortedSet = 4,
+    /// Entries of fields and values, in the order of their ids.
+    Stream = 5,
 }
 
 impl ValueType {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 5] = [Self::String, Self::List, Self::Set, Self::Hash, Self::SortedSet];
+    pub const ALL: [Self; 6] =
+        [Self::String, Self::List, Self::Set, Self::Hash, Self::SortedSet, Self::Stream];
 
     /// The one with this number.
     pub const fn from_bits(bits: u8) -> Self {
@@ -34,6 +37,7 @@ impl ValueType {
             Self::Set => "set",
             Self::Hash => "hash",
             Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 }

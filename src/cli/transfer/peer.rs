@@ -98,12 +98,12 @@ impl Peer {
         let (mut commands, mut items, mut asked) = (Pipelined::default(), Vec::new(), Vec::new());
         keys.iter().for_each(|key| commands.push(&[b"TYPE", key]));
         for (key, answer) in keys.iter().zip(commands.ask(&mut self.wire)?) {
-            let Some(&value_type) = ValueType::ALL.iter().find(|it| it.name() == answer.text())
-            else {
+            let mut types = ValueType::ALL.iter().filter(|it| **it != ValueType::Stream);
+            let Some(&value_type) = types.find(|it| it.name() == answer.text()) else {
                 items.push(Err(match answer {
                     RedisAnswer::Error(why) => Fate::LeftOut(why),
                     _ if answer.bytes() == b"none" => Fate::Gone,
-                    _ => Fate::LeftOut(format!("there is no type {}", answer.text())),
+                    _ => Fate::LeftOut(format!("the type {} is not transferred", answer.text())),
                 }));
                 continue;
             };
@@ -112,6 +112,7 @@ impl Peer {
                 ValueType::String if self.is_ringlane => commands.push(&[b"DUMP", key]),
                 ValueType::String => commands.push(&[b"GET", key]),
                 ValueType::List => commands.push(&[b"LRANGE", key, b"0", b"-1"]),
+                ValueType::Stream => unreachable!("it is left out"),
                 ValueType::Set => commands.push(&[b"SMEMBERS", key]),
                 ValueType::Hash => commands.push(&[b"HGETALL", key]),
                 ValueType::SortedSet => {

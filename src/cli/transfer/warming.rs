@@ -122,6 +122,7 @@ fn add_collection(wire: &mut Wire, item: &Item) -> io::Result<Fate> {
     }
     let name: &[u8] = match item.value_type {
         ValueType::List => b"RPUSH",
+        ValueType::Stream => return Ok(Fate::LeftOut("the type stream is not transferred".into())),
         ValueType::Set => b"SADD",
         ValueType::Hash => b"HSET",
         _ => b"ZADD",

@@ -97,6 +97,7 @@ async fn show(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
         "list" => ("elements", "LLEN"),
         "set" => ("elements", "SCARD"),
         "hash" => ("elements", "HLEN"),
+        "stream" => ("elements", "XLEN"),
         "zset" => ("elements", "ZCARD"),
         _ => return Ok(page),
     };

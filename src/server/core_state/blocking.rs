@@ -1,32 +1,45 @@
-//! Clients that wait for an element: BLPOP and its like.
+//! Clients that wait for elements: BLPOP and its like.
 //!
-//! The client's core, its *home*, asks the owners of the keys one after the other. If none has an element, the
-//! client is listed at all of them. An owner whose key has got elements tells the one who has waited longest,
-//! and that home asks again: so an element is only taken for a client that is still there, and nobody but the
-//! owner of a key decides who gets it.
+//! The client's core, its *home*, tries to take some, in a *round* over its keys. If none has any, the client is
+//! listed at their owners; in a cluster at the nodes that coordinate their writes. An owner whose key has got
+//! elements calls the one who has waited longest, and that home makes another round. So elements are only taken for
+//! a client that is still there, and by a request like any other: no list holds one, and none is lost with a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::CoreState;
+use crate::config::Config;
 use crate::server::connection::{Life, List};
 use crate::server::connection_memory::UNCOUNTED_BYTES;
 use crate::server::connection_table::ConnectionTable;
-use crate::server::core_message::{CoreMessage, WaitMessage, WaitingClient};
+use crate::server::core_message::{CoreMessage, WaitMessage};
+use crate::server::links::LinkTable;
 use crate::server::mesh::Mesh;
 use crate::server::net_ring::Token;
-use ringlane_protocol::ReplyForm;
-use ringlane_protocol::resp::{PopQuery, encode_no_list};
+use ringlane_cluster::link::Peer;
+use ringlane_cluster::message::{WaitNote, Waiter};
+use ringlane_engine::{PLACE_BYTES, RENEW_EVERY, Transaction, WaitingLists};
+use ringlane_protocol::resp::{PopQuery, ProgramQuery, encode_no_list};
+use ringlane_protocol::{ReplyForm, encode};
+use ringlane_types::ValueType;
 use ringlane_types::call::Function;
-use ringlane_types::key::KeyBuf;
-use ringlane_types::request::Allowance;
+use ringlane_types::data::Data;
+use ringlane_types::key::{Database, KeyBuf};
+use ringlane_types::program::ProgramKind;
+use ringlane_types::request::{Allowance, Response};
 use ringlane_types::time::Instant;
 
+mod attempts;
+mod notes;
 mod queues;
 
-/// Keys of ended waits that a turn has forgotten.
+/// Keys whose times a turn attends to.
 const KEYS_PER_TURN: usize = 64;
 /// An element up to this length is taken without asking for connection memory.
 const SHORT: Allowance = Allowance(UNCOUNTED_BYTES as u32);
+/// In a cluster each so many renewals are a round: the copy of the node that lists a client may have missed a write.
+const RENEWALS_PER_ROUND: u32 = 5;
 
 const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connection-memory\r\n";
 pub(super) const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
@@ -40,20 +53,91 @@ pub(super) struct Waits {
     last: u64,
     /// What all of them count.
     bytes: usize,
-    /// Those whose wait is to be ended.
-    over: Vec<u64>,
+    /// When they are looked at next: for their end, or to renew their places.
+    due: BTreeSet<(Instant, u64)>,
     /// Those that wait for this many bytes of connection memory, to take a long element.
     for_room: BTreeMap<u64, u32>,
     queues: queues::Queues,
     /// Questions about keys that a transaction has for a moment. They are asked again once in each turn: as
     /// messages to this core they would keep it from the one that ends the transaction.
     postponed: Vec<WaitMessage>,
+    /// Attempts that have come home in this turn.
+    attempts: Vec<Box<Transaction>>,
+    /// What other nodes are told at its end.
+    notes: Vec<(Peer, WaitNote)>,
 }
 
 impl Waits {
+    /// None yet.
+    pub(super) fn new(config: &Config) -> Self {
+        let mut waits = Self::default();
+        if config.cluster.is_some() {
+            waits.queues.lists = WaitingLists::in_cluster(config.wait_bytes_max());
+        }
+        waits
+    }
+
     /// How many clients of this core wait.
     pub(super) fn len(&self) -> usize {
         self.clients.len()
+    }
+
+    /// Keeps an attempt that has come home until the end of the turn.
+    pub(super) fn take_attempt(&mut self, transaction: Box<Transaction>) {
+        self.attempts.push(transaction);
+    }
+
+    /// Has a client be looked at then, and not when it was due before.
+    fn schedule(&mut self, id: u64, at: Option<Instant>) {
+        let client = self.clients.get_mut(&id).expect("it waits");
+        if let Some(before) = std::mem::replace(&mut client.due_at, at) {
+            self.due.remove(&(before, id));
+        }
+        self.due.extend(at.map(|at| (at, id)));
+    }
+}
+
+/// What takes elements for a client.
+pub(super) enum Taking {
+    /// A function, on one key after the other.
+    Function(Function),
+    /// A program with its arguments, on all keys as one.
+    Program(ProgramKind, Database, Vec<u8>),
+}
+
+/// What a client waits for, and for how many milliseconds; 0 is forever.
+pub(super) struct WaitQuery(Taking, Vec<KeyBuf>, u64);
+
+impl From<PopQuery<'_>> for WaitQuery {
+    fn from(PopQuery { function, database, keys, millis }: PopQuery<'_>) -> Self {
+        let keys = keys.map(|bytes| KeyBuf { database, bytes: bytes.to_vec() });
+        Self(Taking::Function(function), keys.collect(), millis)
+    }
+}
+
+impl From<ProgramQuery<'_>> for WaitQuery {
+    fn from(ProgramQuery { call, database, millis }: ProgramQuery<'_>) -> Self {
+        let keys = call.sources().map(|bytes| KeyBuf { database, bytes: bytes.to_vec() });
+        let kind = if call.kind == ProgramKind::XRead { ProgramKind::XAwait } else { call.kind };
+        Self(Taking::Program(kind, database, call.arguments.0.to_vec()), keys.collect(), millis)
+    }
+}
+
+impl Taking {
+    fn value_type(&self) -> ValueType {
+        match self {
+            Self::Function(function) => function.value_type(),
+            Self::Program(ProgramKind::ZMPop, ..) => ValueType::SortedSet,
+            Self::Program(ProgramKind::XAwait, ..) => ValueType::Stream,
+            Self::Program(..) => ValueType::List,
+        }
+    }
+
+    /// Bytes that waiting for these keys takes, here and at their owners, beyond what any connection may hold.
+    fn counted_bytes(&self, keys: &[KeyBuf]) -> usize {
+        let own = if let Self::Program(.., arguments) = self { 2 * arguments.len() } else { 0 };
+        let bytes: usize = keys.iter().map(|key| 3 * key.bytes.len() + PLACE_BYTES).sum();
+        (own + bytes).saturating_sub(UNCOUNTED_BYTES)
     }
 }
 
@@ -61,11 +145,16 @@ impl Waits {
 struct Waiting {
     token: Token,
     sequence: u32,
-    function: Function,
+    waiter: Waiter,
+    taking: Taking,
     keys: Vec<KeyBuf>,
-    since: Instant,
+    /// What it counts in [`Waits::bytes`].
+    bytes: usize,
     until: Option<Instant>,
-    /// The key whose owner is being asked.
+    /// Its entry in [`Waits::due`].
+    due_at: Option<Instant>,
+    renewals: u32,
+    /// The last key of the attempt that is under way.
     asked: Option<usize>,
     /// The longest answer that it has room for.
     allowance: Allowance,
@@ -82,42 +171,44 @@ impl Waiting {
         let ended = if self.is_listed { Life::HalfClosed } else { Life::Aborted };
         connections.named(self.token).is_none_or(|connection| connection.life >= ended)
     }
-}
 
-/// Bytes that waiting for these keys takes, here and at their owners, beyond what any connection may hold.
-fn counted_bytes(keys: &[KeyBuf]) -> usize {
-    /// Entries of tables, and a queue.
-    const KEY_BYTES: usize = 512;
-    let bytes: usize = keys.iter().map(|key| 2 * key.bytes.len() + KEY_BYTES).sum();
-    bytes.saturating_sub(UNCOUNTED_BYTES)
+    fn is_over(&self, now: Instant) -> bool {
+        self.until.is_some_and(|until| until <= now)
+    }
 }
 
 impl CoreState {
-    /// Takes an element for a client, or has it wait.
+    /// Takes elements for a client, or has it wait.
     pub(super) fn begin_wait(
         &mut self,
         (token, sequence): (Token, u32),
-        (function, keys, until): (Function, Vec<KeyBuf>, Option<Instant>),
+        WaitQuery(taking, keys, millis): WaitQuery,
         mesh: &mut Mesh,
     ) {
-        let bytes = self.waits.bytes + counted_bytes(&keys);
-        if bytes > self.node.config.wait_bytes_max() {
+        let bytes = taking.counted_bytes(&keys);
+        if self.waits.bytes + bytes > self.node.config.wait_bytes_max() {
             return self.answer_data(token, sequence, NO_MEMORY);
         }
-        self.waits.bytes = bytes;
-        self.memory.note_peak(bytes);
+        self.waits.bytes += bytes;
+        self.memory.note_peak(self.waits.bytes);
         let connection = self.connection_at(token.index);
         connection.input.await_node();
         assert!(connection.lists.enter(List::Blocked), "a client has one wait at a time");
         self.waits.last += 1;
-        let id = self.waits.last;
+        let (id, since) = (self.waits.last, self.node.clock.unix_micros());
+        // Rounded up, so that no wait ends early.
+        let begun = Instant::from_millis(since.div_ceil(1000));
+        let until = (millis > 0).then(|| begun.after(Duration::from_millis(millis)));
         let client = Waiting {
             token,
             sequence,
-            function,
+            waiter: Waiter { since, node: None, core: self.engine.config().core as u16, id },
+            taking,
             keys,
+            bytes,
             until,
-            since: self.now,
+            due_at: None,
+            renewals: 0,
             asked: None,
             allowance: SHORT,
             has_news: false,
@@ -125,114 +216,76 @@ impl CoreState {
             is_listed: false,
         };
         self.waits.clients.insert(id, client);
-        self.ask_owner(id, 0, mesh);
+        self.attempt(id, 0, mesh);
     }
 
-    /// Asks for an element of a key, or after the last one waits.
-    fn ask_owner(&mut self, id: u64, at: usize, mesh: &mut Mesh) {
-        let home = self.engine.config().core;
+    /// No key has had anything for a client: it is listed, or renews its places.
+    fn end_round(&mut self, id: u64, mesh: &mut Mesh) {
         let client = self.waits.clients.get_mut(&id).expect("it waits");
-        if client.has_left(&mut self.connections) {
+        client.asked = None;
+        if client.is_over(self.now) {
             return self.end_wait(id, None, mesh);
         }
-        if let Some(key) = client.keys.get(at) {
-            client.asked = Some(at);
-            self.waits.for_room.remove(&id);
-            let (function, key, allowance) = (client.function, key.clone(), client.allowance);
-            let owner = self.engine.core_of(key.get());
-            return mesh.send(
-                owner,
-                CoreMessage::Wait(WaitMessage::Pop { home, id, function, key, allowance }),
-            );
-        }
-        client.asked = None;
         if std::mem::take(&mut client.has_news) {
-            return self.ask_owner(id, 0, mesh);
+            return self.attempt(id, 0, mesh);
         }
         client.is_listed = true;
-        let (function, keys) = (client.function, client.keys.clone());
-        let client = WaitingClient { since: client.since, home, id };
+        let (waiter, value_type) = (client.waiter, client.taking.value_type());
+        let renewal = self.engine.coordinator().map(|_| self.now.after(RENEW_EVERY));
+        let due_at = client.until.into_iter().chain(renewal).min();
+        for key in client.keys.clone() {
+            self.tell_lister(key, |key| WaitNote::List(waiter, key, value_type), mesh);
+        }
+        self.waits.schedule(id, due_at);
         self.allow(id, SHORT);
-        for key in keys {
-            let owner = self.engine.core_of(key.get());
-            mesh.send(owner, CoreMessage::Wait(WaitMessage::List { client, function, key }));
-        }
-    }
-
-    /// Charges a client for an answer of up to this length, in place of what it was allowed before.
-    fn allow(&mut self, id: u64, allowance: Allowance) {
-        let client = self.waits.clients.get_mut(&id).expect("it waits");
-        if std::mem::replace(&mut client.allowance, allowance) != allowance
-            && let Some(connection) = self.connections.named(client.token)
-        {
-            connection.set_collected(if allowance == SHORT { 0 } else { allowance.0 as usize });
-            let holding = connection.holding();
-            self.memory.settle(client.token.index, &mut connection.charge, holding);
-        }
     }
 
     /// Handles a message about clients that wait.
     pub(in crate::server) fn on_wait(&mut self, message: WaitMessage, mesh: &mut Mesh) {
         match message {
-            WaitMessage::Pop { home, id, function, key, allowance } => {
-                let Some(outcome) = self.pop(id, &key, function, allowance) else {
-                    let again = WaitMessage::Pop { home, id, function, key, allowance };
+            WaitMessage::Pop { waiter, function, key, allowance } => {
+                let Some(outcome) = self.pop(waiter, &key, function, allowance) else {
+                    let again = WaitMessage::Pop { waiter, function, key, allowance };
                     return self.waits.postponed.push(again);
                 };
-                let has_taken = matches!(outcome, WaitMessage::Popped { element: Some(_), .. });
-                mesh.send(home, CoreMessage::Wait(outcome));
-                if has_taken {
-                    self.tell_next(&key, mesh);
-                }
+                mesh.send(waiter.core.into(), CoreMessage::Wait(outcome));
+                self.call_next(&key, mesh);
             }
-            WaitMessage::OverAllowance { id, bytes } => {
-                let Some(client) = self.waits.clients.get_mut(&id) else { return };
-                client.asked = None;
-                self.allow(id, SHORT);
-                self.waits.for_room.insert(id, bytes);
-            }
-            WaitMessage::Popped { id, element } => {
-                let Some(client) = self.waits.clients.get(&id) else { return };
-                // A key that gets another type meanwhile ends no wait, as in Redis.
-                match element.filter(|element| !client.is_listed || element != WRONG_TYPE) {
-                    None => {
-                        let next = client.asked.map_or(0, |asked| asked + 1);
-                        self.ask_owner(id, next, mesh);
-                    }
-                    Some(element) => self.end_wait(id, Some(&element), mesh),
-                }
-            }
-            WaitMessage::List { client, function, key } => {
-                self.enqueue(client, function, &key, mesh)
-            }
-            WaitMessage::Ready { id } => match self.waits.clients.get_mut(&id) {
-                // The owner is about to hear that it has left, and tells the next one then.
-                None => {}
-                Some(client) if client.asked.is_some() => client.has_news = true,
-                Some(_) => self.ask_owner(id, 0, mesh),
-            },
-            WaitMessage::Forget { client, key } => self.dequeue(client, &key, mesh),
+            WaitMessage::OverAllowance { id, bytes } => self.await_room(id, bytes),
+            WaitMessage::Popped { id, element } => self.take_element(id, element.as_deref(), mesh),
+            WaitMessage::Note(note) => self.on_wait_note(note, mesh),
         }
     }
 
-    /// Tells clients of keys that have got elements in this turn. Returns whether work is left for the next one.
+    /// Does what has become due in this turn for clients that wait. Returns whether work is left for the next one.
     #[inline]
-    pub(in crate::server) fn tell_waiting(&mut self, mesh: &mut Mesh) -> bool {
+    pub(in crate::server) fn tell_waiting(
+        &mut self,
+        mesh: &mut Mesh,
+        links: Option<&mut LinkTable>,
+    ) -> bool {
         if !self.waits.postponed.is_empty() {
             for message in std::mem::take(&mut self.waits.postponed) {
                 self.on_wait(message, mesh);
             }
         }
-        if !self.waits.over.is_empty() {
-            self.end_some_waits(mesh);
+        while let Some(transaction) = self.waits.attempts.pop() {
+            self.end_attempt(transaction, mesh);
+        }
+        if !self.waits.due.is_empty() {
+            self.attend_to_due(mesh);
         }
         while let Some((&id, &bytes)) = self.waits.for_room.first_key_value()
             && self.memory.admits_collected(bytes as usize)
         {
             self.allow(id, Allowance(bytes));
-            self.ask_owner(id, 0, mesh);
+            self.attempt(id, 0, mesh);
         }
-        self.tell_of_filled(mesh) || !self.waits.postponed.is_empty() || !self.waits.over.is_empty()
+        let has_more = self.tell_of_filled(mesh);
+        if let Some(links) = links {
+            self.exchange_wait_notes(mesh, links);
+        }
+        has_more || !self.waits.postponed.is_empty()
     }
 
     /// Whether there is room by now for a client that waits to take a long element.
@@ -244,26 +297,41 @@ impl CoreState {
             .is_some_and(|(_, bytes)| self.memory.has_room(*bytes as usize))
     }
 
-    /// Ends waits that are over, as many as a turn has time for.
-    fn end_some_waits(&mut self, mesh: &mut Mesh) {
+    /// Ends waits that are over and renews places, as many as a turn has time for.
+    fn attend_to_due(&mut self, mesh: &mut Mesh) {
         let mut keys = 0;
         while keys < KEYS_PER_TURN
-            && let Some(id) = self.waits.over.pop()
+            && let Some(&(at, id)) = self.waits.due.first()
+            && at <= self.now
         {
-            // What is being asked for comes first.
-            if let Some(client) = self.waits.clients.get(&id).filter(|it| it.asked.is_none()) {
-                keys += client.keys.len();
+            self.waits.schedule(id, None);
+            let client = self.waits.clients.get_mut(&id).expect("it waits");
+            keys += client.keys.len();
+            client.renewals += 1;
+            if client.asked.is_some() {
+                // What is being asked for comes first.
+            } else if client.is_over(self.now) || client.has_left(&mut self.connections) {
                 self.end_wait(id, None, mesh);
+            } else if client.renewals.is_multiple_of(RENEWALS_PER_ROUND) {
+                self.attempt(id, 0, mesh);
+            } else {
+                self.end_round(id, mesh);
             }
         }
     }
 
-    /// Ends a wait with an element, or with nothing.
-    fn end_wait(&mut self, id: u64, element: Option<&[u8]>, mesh: &mut Mesh) {
+    /// Ends a wait with this answer, or with nothing.
+    fn end_wait(&mut self, id: u64, answer: Option<&[u8]>, mesh: &mut Mesh) {
+        let is_error = self.waits.clients[&id].is_unblocked == Some(true);
+        let answer = answer.or(is_error.then_some(UNBLOCKED));
+        self.end_wait_with(id, answer.map(|data| Response::Data(Data(data))).as_ref(), mesh);
+    }
+
+    fn end_wait_with(&mut self, id: u64, response: Option<&Response<'_>>, mesh: &mut Mesh) {
+        self.waits.schedule(id, None);
         let client = self.waits.clients.remove(&id).expect("it waits");
-        let home = self.engine.config().core;
         self.memory.note_peak(self.waits.bytes);
-        self.waits.bytes -= counted_bytes(&client.keys);
+        self.waits.bytes -= client.bytes;
         self.waits.for_room.remove(&id);
         if let Some(connection) = self.connection(client.token) {
             connection.lists.leave(List::Blocked);
@@ -271,14 +339,16 @@ impl CoreState {
         }
         if client.is_listed {
             for key in client.keys {
-                let client = WaitingClient { since: client.since, home, id };
-                let owner = self.engine.core_of(key.get());
-                mesh.send(owner, CoreMessage::Wait(WaitMessage::Forget { client, key }));
+                self.tell_lister(key, |key| WaitNote::Forget(client.waiter, key), mesh);
             }
         }
-        match element.or((client.is_unblocked == Some(true)).then_some(UNBLOCKED)) {
-            Some(element) => self.answer_data(client.token, client.sequence, element),
-            None => self.finish(client.token, client.sequence, &|reply, mut out| {
+        let (token, sequence, now) = (client.token, client.sequence, self.now);
+        match response {
+            Some(Response::Data(data)) => self.answer_data(token, sequence, data.0),
+            Some(other) => {
+                self.finish(token, sequence, &|reply, mut out| encode(reply, other, now, &mut out));
+            }
+            None => self.finish(token, sequence, &|reply, mut out| {
                 if let ReplyForm::Resp(form) = reply.form {
                     encode_no_list(form, &mut out);
                 }
@@ -292,35 +362,25 @@ impl CoreState {
         let found = clients.find(|(_, it)| it.token == token && it.is_unblocked.is_none());
         let Some((&id, client)) = found else { return self.unblock_replica_wait(token, is_error) };
         (client.until, client.is_unblocked) = (Some(self.now), Some(is_error));
-        self.waits.over.push(id);
+        self.waits.schedule(id, Some(self.now));
         true
     }
 
-    /// Finds the waits that have lasted long enough, and those of clients that have left.
+    /// Finds the waits of clients that have left, and of those whose time has run out while they wait for memory.
     pub(in crate::server) fn find_ended_waits(&mut self) {
-        self.waits.over.clear();
-        for (&id, client) in &self.waits.clients {
-            if client.has_left(&mut self.connections)
-                || client.until.is_some_and(|until| until <= self.now)
-            {
-                self.waits.over.push(id);
-            }
-        }
+        let (connections, now) = (&mut self.connections, self.now);
+        let clients = self.waits.clients.iter();
+        let ended = clients.filter(|(_, it)| it.has_left(connections) || it.is_over(now));
+        let ended: Vec<u64> = ended.map(|(id, _)| *id).collect();
+        ended.into_iter().for_each(|id| self.waits.schedule(id, Some(now)));
     }
 
-    /// When the next wait is over.
-    pub(in crate::server) fn next_wait_end(&self) -> Option<Instant> {
-        self.waits.clients.values().filter_map(|client| client.until).min()
-    }
-
-    /// What a client asks for, to be kept.
-    pub(super) fn kept_query(
-        &self,
-        query: &PopQuery<'_>,
-    ) -> (Function, Vec<KeyBuf>, Option<Instant>) {
-        let key = |bytes: &[u8]| KeyBuf { database: query.database, bytes: bytes.to_vec() };
-        let until = (query.millis > 0)
-            .then(|| self.now.after(std::time::Duration::from_millis(query.millis)));
-        (query.function, query.keys.map(key).collect(), until)
+    /// How long it is until something is due for a client that waits.
+    #[inline]
+    pub(in crate::server) fn waits_due_in(&self) -> Option<Duration> {
+        let own = self.waits.due.first().map(|(at, _)| *at);
+        let at = own.into_iter().chain(self.waits.queues.lists.next_due()).min()?;
+        let micros = at.as_millis().saturating_mul(1000);
+        Some(Duration::from_micros(micros.saturating_sub(self.node.clock.unix_micros())))
     }
 }

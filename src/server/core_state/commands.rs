@@ -226,9 +226,7 @@ impl CoreState {
                 let swap = Transaction::swap(client, databases, self.core_count());
                 mesh.send(0, CoreMessage::Transaction(swap));
             }
-            CommandPlan::Pop(function, keys, until) => {
-                self.begin_wait((token, sequence), (function, keys, until), mesh);
-            }
+            CommandPlan::Wait(query) => self.begin_wait((token, sequence), query, mesh),
             CommandPlan::AwaitReplicas(query) => {
                 self.await_replicas((token, sequence), query, mesh)
             }

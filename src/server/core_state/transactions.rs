@@ -21,6 +21,9 @@ impl CoreState {
         if !transaction.is_done() {
             return self.engine.accept(transaction);
         }
+        if transaction.wait().is_some() {
+            return self.waits.take_attempt(transaction);
+        }
         let ReplyTo { token, sequence } = ReplyTo::of(&transaction.client);
         if transaction.has_all_keys() {
             let answer =

@@ -23,6 +23,18 @@ pub enum WaitLimit {
     Several(u32, Duration),
 }
 
+impl WaitLimit {
+    /// The same, but no longer than `time`.
+    #[must_use]
+    pub fn at_most(self, time: Duration) -> Self {
+        match self {
+            Self::Endless => Self::Until(time),
+            Self::Until(limit) => Self::Until(limit.min(time)),
+            Self::Several(count, limit) => Self::Several(count, limit.min(time)),
+        }
+    }
+}
+
 /// The queues.
 pub struct Queue {
     pub(super) ring: IoUring,

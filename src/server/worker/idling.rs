@@ -71,6 +71,7 @@ impl Worker {
     /// Submits queued operations and sleeps until the net ring, another core or the heartbeat has
     /// work, or the wait limit is reached. Returns when it began, in the clock's microseconds.
     fn sleep(&mut self, patience: WaitLimit) -> u32 {
+        let patience = self.core.waits_due_in().map_or(patience, |time| patience.at_most(time));
         let since = self.core.node.clock.micros();
         self.core.end_turn(since);
         let doorbell = &self.core.node.doorbells[self.doorbell];

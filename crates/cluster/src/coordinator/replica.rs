@@ -106,6 +106,7 @@ impl Coordinator {
                 let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
                 turn.effects.publish(kind, channel, message);
             }
+            NodeMessage::Wait(ref note) => Self::take_wait_note(from, note.clone(), turn.effects),
             NodeMessage::Track => self.track(from, turn.now, turn.effects),
             NodeMessage::Changed { key } => self.changed(key, turn.now, turn.effects),
             _ => self.counters.malformed += 1,

@@ -5,6 +5,7 @@ use super::super::provenance::{Provenance, TombstoneGap};
 use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
+use super::WaitNote;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -123,6 +124,8 @@ pub enum NodeMessage<'b> {
         /// The key; `None` if any may have changed.
         key: Option<Key<'b>>,
     },
+    /// About a client that waits for elements.
+    Wait(WaitNote),
     /// A message for all of the receiver's clients that have subscribed to its channel. Any core may
     /// send it.
     Publish {
@@ -223,6 +226,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(*lineage);
                 [*before, gap.horizon, gap.ended].iter().for_each(|at| out.put_u64(at.as_millis()));
             }
+            NodeMessage::Wait(note) => {
+                out.put_u8(NODE_TAGS + 24);
+                note.write(out);
+            }
             NodeMessage::Track => out.put_u8(NODE_TAGS + 12),
             NodeMessage::Changed { key } => {
                 out.put_u8(NODE_TAGS + 13);
@@ -294,6 +301,7 @@ impl<'b> NodeMessage<'b> {
                 let [horizon, ended] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
                 NodeMessage::Horizon { lineage, before, gap: TombstoneGap { horizon, ended } }
             }
+            24 => NodeMessage::Wait(WaitNote::read(&mut reader)?),
             _ => return Err(CodecError::Unknown),
         };
         reader.end()?;

@@ -7,6 +7,8 @@ use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Delete, Get, Operation, Request};
 
+const WAITER: Waiter = Waiter { since: 5, node: None, core: 0, id: 7 };
+
 fn all() -> Vec<Message<'static>> {
     let operation = OperationId(77);
     let live = Live {
@@ -103,6 +105,13 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         NodeMessage::HotKeys { rates: b"some" },
         NodeMessage::Track,
         NodeMessage::Changed { key: None },
+        NodeMessage::Wait(WaitNote::Ready(7)),
+        NodeMessage::Wait(WaitNote::Forget(WAITER, Key::from(b"key").into())),
+        NodeMessage::Wait(WaitNote::List(
+            WAITER,
+            Key::from(b"key").into(),
+            ringlane_types::ValueType::List,
+        )),
         NodeMessage::Changed { key: Some(Key::from(b"key")) },
         NodeMessage::Replicated {
             since: ringlane_types::time::Instant::from_millis(1),

@@ -17,7 +17,7 @@ use crate::categories::{
     WRITE_KEY, WRITE_LIST, WRITE_SET, WRITE_SORTED_SET,
 };
 use crate::categories::{READ_GEO, READ_HLL, WRITE_GEO, WRITE_HLL};
-use crate::categories::{SORT, slow};
+use crate::categories::{READ_STREAM, SORT, WRITE_STREAM, slow};
 use ringlane_types::ValueType;
 use ringlane_types::call::Function;
 use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys};
@@ -150,6 +150,12 @@ impl RespCommand {
                 && !matches!(function, Function::HScan | Function::ZScan)
                 && !self.spec().command.categories.contain(Categories::GEO)
         })
+    }
+
+    /// Whether a null in its answer stands for a list, which version 2 tells from a string.
+    pub(crate) fn lacks_a_list(self) -> bool {
+        use RespCommand::*;
+        matches!(self, LMPop | ZMPop | BLMPop | BZMPop | XRead | XRange | XRevRange)
     }
 
     /// Whether it is one of another command.
@@ -621,6 +627,28 @@ commands! {
     BZPopMin b"BZPOPMIN" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET;
     /// Takes the member with the highest score of the first sorted set that has one, and waits for it.
     BZPopMax b"BZPOPMAX" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET;
+    /// Moves an element from one list to another, and waits for it.
+    BLMove b"BLMOVE" 6 "KEY KEY LEFT|RIGHT LEFT|RIGHT SECONDS", Write, TWO, All, WAIT_LIST;
+    /// Moves the last element of a list to the beginning of another, and waits for it.
+    BRPopLPush b"BRPOPLPUSH" 4 "KEY KEY SECONDS", Write, TWO, All, WAIT_LIST;
+    /// Takes elements of the first list that has any, and waits for them.
+    BLMPop b"BLMPOP" -5 "SECONDS NUMKEYS KEY... LEFT|RIGHT [COUNT NUMBER]", Write, Keys::counted(2), All, WAIT_LIST;
+    /// Takes members of the first sorted set that has any, and waits for them.
+    BZMPop b"BZMPOP" -5 "SECONDS NUMKEYS KEY... MIN|MAX [COUNT NUMBER]", Write, Keys::counted(2), All, WAIT_SORTED_SET;
+    /// Adds an entry to a stream.
+    XAdd b"XADD" -5 "KEY [NOMKSTREAM] [MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]] ID FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_STREAM;
+    /// Removes the oldest entries of a stream.
+    XTrim b"XTRIM" -4 "KEY MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]", Write, Keys::FIRST, Each, slow(WRITE_STREAM) => XTrim;
+    /// Removes entries of a stream.
+    XDel b"XDEL" -3 "KEY ID...", Write, Keys::FIRST, Each, WRITE_STREAM => XDel;
+    /// Returns the number of entries of a stream.
+    XLen b"XLEN" 2 "KEY", Read, Keys::FIRST, Each, READ_STREAM => XLen;
+    /// Returns the entries of a stream within a range of ids.
+    XRange b"XRANGE" -4 "KEY START END [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRange;
+    /// Returns the entries of a stream within a range of ids, the last one first.
+    XRevRange b"XREVRANGE" -4 "KEY END START [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRevRange;
+    /// Returns the entries of streams behind an id each, and may wait for some.
+    XRead b"XREAD" -4 "[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...", Read, Keys::SECOND, All, slow(READ_STREAM).and(Categories::BLOCKING);
     subcommands
 
     /// Returns the encoding of a value.

@@ -10,6 +10,7 @@
 //! | about scripts, and of scripts | `scripts` |
 //! | that store what comes of other keys' values | `transfer` |
 //! | on several collections | `program` |
+//! | that wait for elements | `waiting` |
 //! | on several keys | `several_keys` |
 //! | about the connection | `connection` |
 //! | about slots and nodes | `cluster` |
@@ -50,6 +51,7 @@ mod strings;
 mod tracking;
 mod transaction;
 mod transfer;
+mod waiting;
 
 pub use maintenance::MovingEndpoint;
 
@@ -506,6 +508,7 @@ impl RespDecoder {
         call.key_bytes = key.len();
         let operation = match call.command.spec().function {
             Some(function) => Operation::Call(Call::new(function, call.arguments)),
+            None if call.command == RespCommand::XAdd => call.add_entry(),
             None if spec.categories.contain(Categories::KEYSPACE) => call.on_key()?,
             None => call.on_string()?,
         };

@@ -212,6 +212,11 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
         return out.bytes(data.0);
     }
     let mut rest = *data;
+    if form.command == RespCommand::XRead
+        && let Some(DataItem::Map(streams)) = { rest }.next()
+    {
+        return encode_streams(streams, rest, out);
+    }
     // Pairs in a list are lists of two there, and here two elements each.
     let has_pairs =
         form.command.lists_pairs() && matches!({ rest }.nth(1), Some(DataItem::List(2)));
@@ -225,7 +230,7 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
         match item {
             DataItem::List(2) if has_pairs => {}
             DataItem::Null if form.marks & LISTED != 0 => encode_no_list(form, out),
-            DataItem::Null if matches!(form.command, RespCommand::LMPop | RespCommand::ZMPop) => {
+            DataItem::Null if form.command.lacks_a_list() => {
                 encode_no_list(form, out);
             }
             DataItem::Null => out.bytes(b"$-1\r\n"),
@@ -238,6 +243,20 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
             }
             _ => out.bytes(same),
         }
+    }
+}
+
+/// Writes the map of XREAD in version 2, where each key and its entries are a list of two.
+fn encode_streams(streams: usize, mut rest: Data<'_>, out: &mut impl Output) {
+    rest.next();
+    number(b"*", streams as i64, out);
+    for _ in 0..streams {
+        let (before, mut left) = (rest.0, 2);
+        while left > 0 {
+            left = left - 1 + if let Some(DataItem::List(count)) = rest.next() { count } else { 0 };
+        }
+        out.bytes(b"*2\r\n");
+        out.bytes(&before[..before.len() - rest.0.len()]);
     }
 }
 

@@ -153,7 +153,10 @@ fn information(command: RespCommand, answer: &mut DataWriter<'_>) {
     }
     let stores_by_option = matches!(
         command,
-        RespCommand::Sort | RespCommand::GeoRadius | RespCommand::GeoRadiusByMember
+        RespCommand::XRead
+            | RespCommand::Sort
+            | RespCommand::GeoRadius
+            | RespCommand::GeoRadiusByMember
     );
     if spec.keys.counted != 0 || stores_by_option {
         flags.push("movablekeys");

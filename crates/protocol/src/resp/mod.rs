@@ -24,8 +24,8 @@ mod transfer;
 mod written_keys;
 
 pub use crate::node_query::{
-    AclQuery, ChannelQuery, ClientAction, ClusterQuery, PopQuery, RespQuery, SLOW_LOG_ENTRIES_MAX,
-    SaveQuery, Scan, SlowLogQuery, StallQuery,
+    AclQuery, ChannelQuery, ClientAction, ClusterQuery, PopQuery, ProgramQuery, RespQuery,
+    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SlowLogQuery, StallQuery,
 };
 pub use channels::{
     ChannelCommand, Tracking, TrackingMode, encode_confirmation, encode_push, encode_receivers,

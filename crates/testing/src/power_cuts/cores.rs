@@ -210,6 +210,7 @@ impl Cores {
         let (function, arguments, ordered): (_, &[u8], _) = match value_type {
             ValueType::String => return seen(xxh3_64(&item.value.to_vec())),
             ValueType::List => (Function::LRange, b"$1\r\n0\r\n$2\r\n-1\r\n", usize::MAX / 2),
+            ValueType::Stream => (Function::XRange, b"$1\r\n-\r\n$1\r\n+\r\n", usize::MAX / 2),
             ValueType::Set => (Function::SMembers, b"", 1),
             ValueType::Hash => (Function::HGetAll, b"", 2),
             ValueType::SortedSet => {

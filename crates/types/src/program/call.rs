@@ -30,6 +30,8 @@ enum Sources {
     All,
     /// As many as the first one says.
     Counted,
+    /// The first half of those behind `STREAMS`.
+    Streams,
 }
 
 /// Which argument is the key that gets the result.
@@ -99,6 +101,8 @@ kinds! {
     GeoSearchStore = 25, "geosearchstore", One, First;
     GeoRadius = 26, "georadius", One, Optional;
     GeoRadiusByMember = 27, "georadiusbymember", One, Optional;
+    XRead = 40, "xread", Streams, None;
+    XAwait = 41, "xread", Streams, None;
 }
 
 /// What makes the name of a target that of the key where a large result waits.
@@ -127,6 +131,11 @@ impl<'b> ProgramCall<'b> {
             Sources::One => 1,
             Sources::All => usize::MAX,
             Sources::Counted => key_count(rest.next()),
+            Sources::Streams => {
+                let reading = super::StreamReading::of(rest).unwrap_or_default();
+                rest = reading.streams;
+                reading.key_count
+            }
         };
         rest.take(count)
     }

@@ -12,20 +12,21 @@ use super::walks::Walk;
 use crate::config::live::redis;
 use crate::server::core_message::{CoreQuery, ItemsQuery};
 use crate::server::core_state::CoreState;
+use crate::server::core_state::blocking::WaitQuery;
 use crate::server::core_state::replica_waits::ReplicaQuery;
 use crate::server::shared_snapshots::SaveTicket;
 use crate::server::tls::Reload;
 use crate::stats::keyspace::KeysTopic;
 use crate::stats::{Snapshot, Topic, memory, stalls};
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand, Classes};
-use ringlane_protocol::resp::{ChannelQuery, ClientFilter, PopQuery, RespCommand, RespQuery};
+use ringlane_protocol::resp::{ChannelQuery, ClientFilter, RespCommand, RespQuery};
 use ringlane_protocol::text::Dump;
 use ringlane_protocol::watch::WatchFilter;
 use ringlane_protocol::{Reply, ReplyForm};
 use ringlane_shard::ScanCursor;
-use ringlane_types::call::{Arguments, Function};
+use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
-use ringlane_types::key::{Database, Databases, KeyBuf};
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
 /// What a command needs before it can be answered.
@@ -53,7 +54,7 @@ pub(super) enum CommandPlan {
     /// What this collects, beginning with this core.
     Walk(Box<dyn Walk>, u32),
     /// An element of one of these keys, for which the client waits until this time.
-    Pop(Function, Vec<KeyBuf>, Option<Instant>),
+    Wait(WaitQuery),
     /// That enough replicas hold what the client has written.
     AwaitReplicas(ReplicaQuery),
     /// That the TLS files have been read again.
@@ -156,16 +157,6 @@ impl CoreState {
         }
     }
 
-    fn plan_pop(&self, query: &PopQuery<'_>) -> CommandPlan {
-        if self.engine.coordinator().is_some() {
-            let mut answer = Vec::new();
-            DataWriter(&mut answer).error("ERR lists and sorted sets need a standalone node");
-            return CommandPlan::Data(answer);
-        }
-        let (function, keys, until) = self.kept_query(query);
-        CommandPlan::Pop(function, keys, until)
-    }
-
     fn plan_swap(&self, databases: [Database; 2]) -> CommandPlan {
         if self.engine.coordinator().is_none() {
             return CommandPlan::Swap(databases);
@@ -213,7 +204,8 @@ impl CoreState {
                 CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), CoreQuery::Pause(until))
             }
             RespQuery::SetConfig(arguments) => self.plan_change(arguments),
-            RespQuery::Pop(query) => self.plan_pop(&query),
+            RespQuery::Pop(query) => CommandPlan::Wait(query.into()),
+            RespQuery::Await(query) => CommandPlan::Wait(query.into()),
             RespQuery::SwapDatabases(databases) => self.plan_swap(databases),
             RespQuery::SlowLog(query) => {
                 CommandPlan::Data(resp_queries::answer_slow_log(&self.node, query))

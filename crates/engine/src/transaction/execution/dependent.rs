@@ -141,6 +141,7 @@ impl<'b> Dependent<'b> {
             },
             Step::Admin { command: AdminCommand::Resp(query), .. } => match query {
                 RespQuery::Pop(query) => Self::Chain(Chained::Pop(query)),
+                RespQuery::Await(query) => Self::Program(query.call),
                 _ => return None,
             },
             _ => return None,

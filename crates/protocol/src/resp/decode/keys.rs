@@ -7,7 +7,7 @@ use super::stored;
 use crate::resp::RespCommand;
 use crate::resp::dump::restored;
 use crate::resp::options::{Refusal, SYNTAX, Unit, expire_conditions, integer};
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::request::{Get as Read, Operation, Store, StoreMode};
 use ringlane_types::time::Deadline;
 
@@ -37,6 +37,18 @@ impl<'b> Invocation<'b, '_> {
     /// What OBJECT calls: the function has the names of its subcommands.
     fn describe(&self, what: &[u8]) -> Operation<'b> {
         Operation::Call(Call::new(Function::Object, self.list(&[what])))
+    }
+
+    /// `XADD key ...`: the time goes with it, from which ids are made.
+    pub(super) fn add_entry(&self) -> Operation<'b> {
+        let mut digits = itoa::Buffer::new();
+        let time = self.list(&[digits.format(self.context.now.as_millis()).as_bytes()]).0;
+        let all =
+            self.context.scratch.alloc_slice_fill_copy(time.len() + self.arguments.0.len(), 0);
+        let (head, rest) = all.split_at_mut(time.len());
+        head.copy_from_slice(time);
+        rest.copy_from_slice(self.arguments.0);
+        Operation::Call(Call::new(Function::XAdd, Arguments(all)))
     }
 
     /// `EXPIRE key time [NX|XX|GT|LT]` and its like

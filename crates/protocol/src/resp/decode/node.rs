@@ -1,14 +1,14 @@
 //! Commands for the node, or for all keys of a database.
 
-use super::invocation::{Invocation, KEY_LENGTH};
-use super::{Decoded, is_key};
+use super::Decoded;
+use super::invocation::Invocation;
 use crate::AdminCommand;
 use crate::resp::introspection;
 use crate::resp::options::{Refusal, SYNTAX, integer};
-use crate::resp::{PopQuery, RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery, StallQuery};
+use crate::resp::{RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery, StallQuery};
 use crate::watch::WatchFilter;
 use ringlane_types::ValueType;
-use ringlane_types::call::{self, Arguments, Function};
+use ringlane_types::call::{self, Arguments};
 use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern, is_too_deep};
 use ringlane_types::key::{Database, Databases};
 
@@ -108,41 +108,6 @@ impl<'b> Invocation<'b, '_> {
             _ => StallQuery::Latest,
         };
         Ok(self.ask(RespQuery::Stalls(query)))
-    }
-
-    /// `key... seconds`
-    pub(super) fn pop_or_wait(self) -> Decoded<'b> {
-        /// Bytes of all keys: they are kept while the client waits.
-        const KEYS_BYTES_MAX: usize = 64 << 10;
-        let function = match self.command {
-            RespCommand::BLPop => Function::LPop,
-            RespCommand::BRPop => Function::RPop,
-            RespCommand::BZPopMin => Function::ZPopMin,
-            _ => Function::ZPopMax,
-        };
-        let all = self.few_arguments()?;
-        let count = all.count() - 1;
-        let mut rest = all;
-        if { all }.take(count).any(|key| !is_key(key)) {
-            return Err(KEY_LENGTH);
-        }
-        let bytes = all.0.len();
-        rest.nth(count - 1);
-        let keys = Arguments(&all.0[..bytes - rest.0.len()]);
-        if keys.0.len() > KEYS_BYTES_MAX {
-            return Err("ERR the keys to wait for are too long".into());
-        }
-        let seconds = rest.next().and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
-        let seconds: f64 = seconds.ok_or("ERR timeout is not a float or out of range")?;
-        if seconds < 0.0 {
-            return Err("ERR timeout is negative".into());
-        }
-        let millis = seconds * 1000.0;
-        if !millis.is_finite() || millis > i64::MAX as f64 {
-            return Err("ERR timeout is out of range".into());
-        }
-        let (database, millis) = (self.database, millis.ceil() as u64);
-        Ok(self.ask(RespQuery::Pop(PopQuery { function, database, keys, millis })))
     }
 
     /// `SWAPDB number number`

@@ -22,8 +22,11 @@ impl RespCommand {
     /// The program that it is with these arguments, if it is one.
     #[inline]
     pub fn program(self, arguments: Arguments<'_>) -> Option<ProgramCall<'_>> {
+        if let Some((call, _)) = self.awaited_program(arguments) {
+            return Some(call);
+        }
         let kind = same_names!(self,
-            LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
+            XRead LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
             SInterCard ZInter ZUnion ZDiff ZInterStore ZUnionStore ZDiffStore ZInterCard ZRangeStore
             Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
         )?;

@@ -1,0 +1,72 @@
+//! What the core of a client that waits for elements, and the core that lists it, tell each other.
+//!
+//! All of it is advice. Elements are taken by ordinary requests, so a note that is lost or doubled costs time only.
+
+use crate::identity::NodeKey;
+use ringlane_types::ValueType;
+use ringlane_types::key::KeyBuf;
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+/// A client that waits. The lesser one has waited longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Waiter {
+    /// When it began to, in microseconds of Unix time.
+    pub since: u64,
+    /// Its node, if that is another one than the one that holds this.
+    pub node: Option<NodeKey>,
+    /// Its core there.
+    pub core: u16,
+    /// Its number on that core.
+    pub id: u64,
+}
+
+/// A note about a [`Waiter`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitNote {
+    /// It waits, or still does, for this key to have elements of this type.
+    List(Waiter, KeyBuf, ValueType),
+    /// It waits no longer for this key.
+    Forget(Waiter, KeyBuf),
+    /// It is the turn of the receiver's client with this number.
+    Ready(u64),
+}
+
+impl WaitNote {
+    /// The client that sends it.
+    pub fn sender_mut(&mut self) -> Option<&mut Waiter> {
+        match self {
+            Self::List(waiter, ..) | Self::Forget(waiter, _) => Some(waiter),
+            Self::Ready(_) => None,
+        }
+    }
+
+    /// Node and core of the client are left out: the link tells them.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let (waiter, key, tag) = match self {
+            Self::Ready(id) => {
+                out.put_u8(0);
+                return out.put_u64(*id);
+            }
+            Self::Forget(waiter, key) => (waiter, key, 1),
+            Self::List(waiter, key, value_type) => (waiter, key, 2 + *value_type as u8),
+        };
+        out.put_u8(tag);
+        out.put_u64(waiter.id);
+        out.put_u64(waiter.since);
+        out.put_key(key.get());
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let (tag, id) = (reader.u8()?, reader.u64()?);
+        if tag == 0 {
+            return Ok(Self::Ready(id));
+        }
+        let waiter = Waiter { since: reader.u64()?, node: None, core: 0, id };
+        let key = reader.key()?.into();
+        if tag == 1 {
+            return Ok(Self::Forget(waiter, key));
+        }
+        let value_type = ValueType::ALL.get(usize::from(tag - 2)).ok_or(CodecError::Unknown)?;
+        Ok(Self::List(waiter, key, *value_type))
+    }
+}

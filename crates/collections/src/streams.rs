@@ -1,0 +1,305 @@
+//! Commands on streams: entries of fields and values under growing ids. There are no consumer groups.
+//!
+//! A stream lies in memory as a list does. Each element is an id of 16 bytes, and then the entry's words in the form
+//! of [`Arguments`]. The first element is no entry but the *floor*: the last id, if its entry has been removed. So
+//! ids keep growing, and a stream stays, when it has no entries left.
+//!
+//! Elements that come from a file or a payload may be anything. Then answers are wrong, but nothing else is.
+
+use std::ops::Range;
+
+use crate::layout::{push_listed, text};
+use crate::memory::Memory;
+use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX};
+use ringlane_types::call::{Arguments, integer};
+use ringlane_types::data::DataWriter;
+use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
+
+/// Entries that an approximate trim removes at most, unless it is told otherwise. As in Redis.
+const TRIMMED_MAX: usize = 10_000;
+/// Ids of one XDEL, which is not done in slices.
+const DELETED_MAX: usize = 256;
+
+const NOT_GREATER: Refusal =
+    "ERR The ID specified in XADD is equal or smaller than the target stream top item";
+const EXHAUSTED: Refusal =
+    "ERR The stream has exhausted the last possible ID, unable to add more items";
+
+/// What is left of a stream by a trim.
+#[derive(Clone, Copy)]
+enum Kept {
+    Newest(usize),
+    From(StreamId),
+}
+
+/// The options of XADD and XTRIM.
+#[derive(Default)]
+struct Trim {
+    kept: Option<Kept>,
+    /// Most entries that it removes.
+    limit: Option<usize>,
+    is_approximate: bool,
+    only_if_there: bool,
+}
+
+/// The id and the words of an element.
+fn entry(element: &[u8]) -> (StreamId, Arguments<'_>) {
+    let (id, words) = text(element).split_first_chunk().unwrap_or((&[0; 16], b""));
+    (StreamId(u128::from_be_bytes(*id)), Arguments(words))
+}
+
+fn answer_entry(answer: &mut DataWriter<'_>, element: &[u8]) {
+    let (id, words) = entry(element);
+    answer.list(2);
+    answer.bytes(id.to_string().as_bytes());
+    answer.list(words.count());
+    words.for_each(|word| answer.bytes(word));
+}
+
+fn parse_id(word: &[u8], sequence: u64) -> Result<StreamId, Refusal> {
+    StreamId::parse(word, sequence).ok_or(INVALID_STREAM_ID)
+}
+
+/// One end of a range, as the last id within it.
+fn parse_bound(word: &[u8], is_end: bool) -> Result<StreamId, Refusal> {
+    let sequence = if is_end { u64::MAX } else { 0 };
+    match word {
+        b"-" => Ok(StreamId(0)),
+        b"+" => Ok(StreamId(u128::MAX)),
+        [b'(', id @ ..] if is_end => {
+            let before = parse_id(id, sequence)?.0.checked_sub(1);
+            before.map(StreamId).ok_or("ERR invalid end ID for the interval")
+        }
+        [b'(', id @ ..] => {
+            parse_id(id, sequence)?.next().ok_or("ERR invalid start ID for the interval")
+        }
+        id => parse_id(id, sequence),
+    }
+}
+
+/// The id of a new entry, for which a client has said `word` at the time `millis`.
+fn new_id(word: &[u8], millis: u64, last: StreamId) -> Result<StreamId, Refusal> {
+    let next = last.next().ok_or(EXHAUSTED);
+    let id = match word {
+        b"*" => StreamId::new(millis, 0).max(next?),
+        [time @ .., b'-', b'*'] if !time.contains(&b'-') => match parse_id(time, 0)? {
+            id if id.millis() == last.millis() && next?.millis() == id.millis() => next?,
+            id if id == StreamId(0) => return Err(NOT_GREATER),
+            id => id,
+        },
+        id => parse_id(id, 0)?,
+    };
+    if id == StreamId(0) {
+        return Err("ERR The ID specified in XADD must be greater than 0-0");
+    }
+    if id < next? { Err(NOT_GREATER) } else { Ok(id) }
+}
+
+impl<M: Memory> Run<'_, '_, M> {
+    fn id_at(&self, index: usize) -> StreamId {
+        entry(self.collection.elements.at_index(index, self.memory)).0
+    }
+
+    /// The indexes of all entries.
+    fn entries(&self) -> Range<usize> {
+        1..self.collection.count().max(1)
+    }
+
+    /// The index of the first entry whose id is not before.
+    fn first_entry_not(&self, is_before: impl Fn(StreamId) -> bool) -> usize {
+        let Range { mut start, mut end } = self.entries();
+        while start < end {
+            let middle = start.midpoint(end);
+            if is_before(self.id_at(middle)) { start = middle + 1 } else { end = middle }
+        }
+        start
+    }
+
+    /// The greatest id that the stream has had.
+    fn last_id(&self) -> StreamId {
+        match self.collection.count() {
+            0 => StreamId(0),
+            count => self.id_at(0).max(self.id_at(count - 1)),
+        }
+    }
+
+    /// Inserts an element with an id and these words.
+    fn insert_entry(&mut self, index: usize, id: StreamId, words: &[u8]) -> Outcome {
+        let content = [&id.0.to_be_bytes()[..], words].concat();
+        self.check(&content)?;
+        self.element.clear();
+        push_listed(&mut self.element, &content);
+        let list = &mut self.collection.elements;
+        let cursor = if index == list.count() { list.end() } else { list.seek(index, self.memory) };
+        list.insert(cursor, &self.element, self.memory)?;
+        Ok(())
+    }
+
+    /// Removes entries. The id of the last one becomes the floor.
+    fn remove_entries(&mut self, range: Range<usize>) -> Outcome {
+        if range.is_empty() {
+            return Ok(());
+        }
+        if range.end == self.collection.count() {
+            self.insert_entry(0, self.last_id(), b"")?;
+            self.collection.elements.remove_range(1, 1, self.memory);
+        }
+        self.collection.elements.remove_range(range.start, range.len(), self.memory);
+        self.has_changed = true;
+        Ok(())
+    }
+
+    /// Reads options as long as there are any.
+    fn read_trim(&mut self) -> Result<Trim, Refusal> {
+        let mut trim = Trim::default();
+        loop {
+            let before = self.arguments;
+            match &self.option().unwrap_or_default()[..] {
+                b"NOMKSTREAM" => trim.only_if_there = true,
+                b"LIMIT" => {
+                    let limit = usize::try_from(self.integer()?);
+                    let limit = limit.map_err(|_| "ERR The LIMIT argument must be >= 0.")?;
+                    trim.limit = Some(if limit == 0 { usize::MAX } else { limit });
+                }
+                b"MAXLEN" | b"MINID" if trim.kept.is_some() => {
+                    return Err(
+                        "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+                    );
+                }
+                option @ (b"MAXLEN" | b"MINID") => {
+                    let mut word = self.argument()?;
+                    trim.is_approximate = word == b"~";
+                    if let b"~" | b"=" = word {
+                        word = self.argument()?;
+                    }
+                    trim.kept = Some(if option == b"MINID" {
+                        Kept::From(parse_id(word, 0)?)
+                    } else {
+                        let count = usize::try_from(integer(word).ok_or(NOT_AN_INTEGER)?);
+                        Kept::Newest(count.map_err(|_| "ERR The MAXLEN argument must be >= 0.")?)
+                    });
+                }
+                _ => {
+                    self.arguments = before;
+                    break;
+                }
+            }
+        }
+        if trim.limit.is_some() && !trim.is_approximate {
+            return Err("ERR syntax error, LIMIT cannot be used without the special ~ option");
+        }
+        Ok(trim)
+    }
+
+    /// How many entries a trim removes, with one of the id `added` behind those that there are.
+    fn excess(&self, trim: &Trim, added: Option<StreamId>) -> Result<usize, Refusal> {
+        let count = self.entries().len() + usize::from(added.is_some());
+        let excess = match trim.kept {
+            None => 0,
+            Some(Kept::Newest(kept)) => count.saturating_sub(kept),
+            Some(Kept::From(first)) if added.is_some_and(|id| id < first) => count,
+            Some(Kept::From(first)) => self.first_entry_not(|id| id < first) - 1,
+        };
+        let most = if trim.is_approximate { trim.limit.unwrap_or(TRIMMED_MAX) } else { usize::MAX };
+        let excess = excess.min(most);
+        // Blocks are removed as a whole.
+        self.context.check_count(excess * self.collection.block_count() / count.max(1))?;
+        Ok(excess)
+    }
+
+    /// XADD. Its first argument is the time, so that it has the same outcome wherever and whenever it is repeated.
+    pub(crate) fn add_entry(&mut self) -> Outcome {
+        let millis = self.integer()? as u64;
+        let trim = self.read_trim()?;
+        let (word, words) = (self.arguments.next().unwrap_or_default(), self.arguments);
+        let count = words.count();
+        if count == 0 || !count.is_multiple_of(2) {
+            return Err("ERR wrong number of arguments for 'xadd' command");
+        }
+        let (id, is_new) = (new_id(word, millis, self.last_id())?, self.is_empty());
+        if is_new && trim.only_if_there {
+            self.answer.null();
+            return Ok(());
+        }
+        let excess = self.excess(&trim, Some(id))?;
+        if is_new {
+            self.insert_entry(0, StreamId(0), b"")?;
+        }
+        self.insert_entry(self.collection.count(), id, words.0).inspect_err(|_| {
+            if is_new {
+                self.collection.elements.remove_range(0, 1, self.memory);
+            }
+        })?;
+        self.has_changed = true;
+        self.remove_entries(1..1 + excess)?;
+        self.answer.bytes(id.to_string().as_bytes());
+        Ok(())
+    }
+
+    /// XTRIM.
+    pub(crate) fn trim_entries(&mut self) -> Outcome {
+        let trim = self.read_trim()?;
+        if trim.kept.is_none() || trim.only_if_there || !self.arguments.0.is_empty() {
+            return Err(SYNTAX);
+        }
+        let excess = self.excess(&trim, None)?;
+        self.remove_entries(1..1 + excess)?;
+        self.answer.integer(excess as i64);
+        Ok(())
+    }
+
+    /// XDEL.
+    pub(crate) fn delete_entries(&mut self) -> Outcome {
+        let ids = self.arguments.take(DELETED_MAX + 1).map(|word| parse_id(word, 0));
+        let ids = ids.collect::<Result<Vec<_>, _>>()?;
+        if ids.len() > DELETED_MAX {
+            return Err("ERR 'xdel' takes at most 256 ids");
+        }
+        let before = self.collection.count();
+        for id in ids {
+            let index = self.first_entry_not(|other| other < id);
+            if self.entries().contains(&index) && self.id_at(index) == id {
+                self.remove_entries(index..index + 1)?;
+            }
+        }
+        self.answer.integer((before - self.collection.count()) as i64);
+        Ok(())
+    }
+
+    /// XLEN.
+    pub(crate) fn count_entries(&mut self) -> Outcome {
+        self.answer.integer(self.entries().len() as i64);
+        Ok(())
+    }
+
+    /// The greatest id so far, for `$` of XREAD.
+    pub(crate) fn show_last_id(&mut self) -> Outcome {
+        let id = self.last_id();
+        self.answer.bytes(id.to_string().as_bytes());
+        Ok(())
+    }
+
+    /// XRANGE, XREVRANGE.
+    pub(crate) fn entry_range(&mut self, is_reversed: bool) -> Outcome {
+        let (one, other) = (self.argument()?, self.argument()?);
+        let (first, last) = if is_reversed { (other, one) } else { (one, other) };
+        let (first, last) = (parse_bound(first, false)?, parse_bound(last, true)?);
+        let mut most = usize::MAX;
+        while let Some(option) = self.option() {
+            if option != b"COUNT" || self.arguments.0.is_empty() {
+                return Err(SYNTAX);
+            }
+            most = self.integer()?.max(0) as usize;
+        }
+        if most == 0 && !self.is_empty() {
+            self.answer.null();
+            return Ok(());
+        }
+        let start = self.first_entry_not(|id| id < first);
+        let end = self.first_entry_not(|id| id <= last).max(start);
+        let count = most.min(end - start);
+        self.answer.list(count);
+        let range = if is_reversed { end - count..end } else { start..start + count };
+        self.show_range(range, is_reversed, answer_entry)
+    }
+}

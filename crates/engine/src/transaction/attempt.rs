@@ -1,0 +1,72 @@
+//! An *attempt* of a client that waits for elements: its command without the waiting, as a transaction of its own.
+//!
+//! So it takes place as one, in slices if it is long, and in a cluster on a quorum of replicas.
+
+use super::{OWN, Transaction, Verdict};
+use crate::Engine;
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::codec;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::program::ProgramCall;
+use ringlane_types::request::{Operation, Request, Response};
+
+/// What is attempted.
+#[derive(Clone, Copy, Debug)]
+pub enum WaitAttempt<'b> {
+    /// A function without arguments on a key.
+    Function(Function, Key<'b>),
+    /// A program on keys of a database.
+    Program(ProgramCall<'b>, Database),
+}
+
+impl Engine {
+    /// The attempt of wait number `wait`, and the core to which it goes first. It has `room` bytes, and may ask for
+    /// up to `room_max`.
+    pub fn attempt(
+        &mut self,
+        (client, wait): (ClientRef, u64),
+        attempt: WaitAttempt<'_>,
+        (room, room_max): (usize, usize),
+    ) -> (u32, Box<Transaction>) {
+        let mut transaction = Box::new(Transaction::new(client, false));
+        (transaction.wait, transaction.room_max) = (Some(wait), room_max);
+        match attempt {
+            WaitAttempt::Function(function, key) => {
+                let hash = KeyHash::of_key(key, &self.config.hash_secret);
+                let operation = Operation::Call(Call::new(function, Arguments(b"")));
+                transaction.push(self.core_of(key), &Request { key: key.bytes, hash, operation });
+            }
+            WaitAttempt::Program(call, database) => {
+                self.plan_call(&mut transaction, call, database);
+                transaction.leave_program_alone();
+            }
+        }
+        transaction.start(room);
+        let first = transaction.first_core();
+        let first = first.filter(|_| !self.is_refused_by_cluster(&mut transaction, false));
+        (first.unwrap_or(self.config.core), transaction)
+    }
+}
+
+impl Transaction {
+    /// The number of the wait whose attempt it is.
+    pub fn wait(&self) -> Option<u64> {
+        self.wait
+    }
+
+    /// The response to an attempt that has come home.
+    ///
+    /// # Errors
+    /// The room that it needs: nothing was taken.
+    pub fn answer_attempt(&mut self) -> Result<Response<'_>, usize> {
+        assert!(self.wait.is_some() && self.is_done());
+        match self.verdict {
+            Verdict::NeedsRoom(bytes) => Err(bytes),
+            Verdict::Failed => Ok(codec::decode_response(&self.failure).expect(OWN)),
+            _ if self.script.is_some() => Ok(self.next_program_answer()),
+            _ => Ok(self.next_answer(self.parts[0].core)),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! XREAD: what several streams have behind an id each.
+//!
+//! As [`XAwait`](ringlane_types::program::ProgramKind::XAwait) it is the attempt of a client that waits. If it finds nothing,
+//! its answer is then a string: the arguments for the next attempt, with the id that each `$` has stood for.
+
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::codec;
+use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, StreamReading, Told};
+use ringlane_types::request::{Allowance, Operation, Response};
+use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
+
+const TOO_LONG: &str = "ERR the answer is too long: ask for fewer entries with COUNT";
+
+/// XREAD at work.
+#[derive(Debug, Default)]
+pub(crate) struct StreamRead {
+    /// Each key with the id behind which it is read; `None` for its last one.
+    streams: Vec<(Vec<u8>, Option<StreamId>)>,
+    count: u64,
+    waits: bool,
+    /// The stream that is due, and the arguments of the request for it.
+    due: usize,
+    request: Vec<u8>,
+    /// How many streams have had entries, and their keys with these.
+    found: usize,
+    answer: Vec<u8>,
+    /// The response that has ended it, encoded.
+    failure: Vec<u8>,
+}
+
+impl StreamRead {
+    pub(crate) fn new(arguments: Arguments<'_>, waits: bool) -> Self {
+        let mut this = Self { waits, ..Self::default() };
+        if let Err(error) = this.read(arguments) {
+            this.refuse(error);
+        }
+        this
+    }
+
+    fn read(&mut self, arguments: Arguments<'_>) -> Result<(), &'static str> {
+        let StreamReading { count, streams, key_count, .. } = StreamReading::of(arguments)?;
+        self.count = count.unwrap_or(i64::MAX as u64);
+        for (key, id) in streams.zip(streams.skip(key_count)) {
+            let id = (id != b"$").then(|| StreamId::parse(id, 0).ok_or(INVALID_STREAM_ID));
+            self.streams.push((key.to_vec(), id.transpose()?));
+        }
+        Ok(())
+    }
+
+    fn refuse(&mut self, error: &str) {
+        let mut answer = Vec::new();
+        DataWriter(&mut answer).error(error);
+        codec::append_response(&Response::Data(Data(&answer)), &mut self.failure);
+    }
+
+    /// Makes the whole answer of what was found.
+    fn finish(&mut self) {
+        let entries = std::mem::take(&mut self.answer);
+        let mut answer = DataWriter(&mut self.answer);
+        if self.found > 0 {
+            answer.map(self.found);
+            self.answer.extend_from_slice(&entries);
+        } else if self.waits {
+            let mut next = Vec::new();
+            let mut push = |word: &[u8]| Arguments::push(&mut next, word);
+            ["COUNT", &self.count.to_string(), "STREAMS"]
+                .map(str::as_bytes)
+                .into_iter()
+                .for_each(&mut push);
+            self.streams.iter().for_each(|(key, _)| push(key));
+            self.streams
+                .iter()
+                .flat_map(|(_, id)| id)
+                .for_each(|id| push(id.to_string().as_bytes()));
+            answer.bytes(&next);
+        } else {
+            answer.null();
+        }
+    }
+}
+
+impl Program for StreamRead {
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        if self.failure.is_empty() && self.answer.len() > context.room {
+            if self.answer.len() <= context.room_max {
+                return ProgramStep::NeedsRoom((2 * self.answer.len()).min(context.room_max));
+            }
+            self.refuse(TOO_LONG);
+        }
+        if !self.failure.is_empty() {
+            return ProgramStep::Done(codec::decode_response(&self.failure).expect("its own"));
+        }
+        if self.due == self.streams.len() {
+            self.finish();
+            return ProgramStep::Done(Response::Data(Data(&self.answer)));
+        }
+        let (key, behind) = &self.streams[self.due];
+        self.request.clear();
+        let function = match behind.and_then(StreamId::next) {
+            Some(first) => {
+                for word in [&first.to_string(), "+", "COUNT", &self.count.to_string()] {
+                    Arguments::push(&mut self.request, word.as_bytes());
+                }
+                Function::XRange
+            }
+            None => Function::XLastId,
+        };
+        let call =
+            Call { function, arguments: Arguments(&self.request), allowance: Allowance::FULL };
+        let operation = Operation::Call(call);
+        ProgramStep::Ask(Ask { key, database: None, operation, told: Told::AsUsual })
+    }
+
+    fn answered(&mut self, response: &Response<'_>) {
+        let (key, behind) = &mut self.streams[self.due];
+        self.due += 1;
+        let data = if let Response::Data(data) = response { *data } else { Data(b"") };
+        match { data }.next() {
+            Some(DataItem::Bytes(last)) => *behind = behind.or(StreamId::parse(last, 0)),
+            Some(DataItem::List(0)) => {}
+            Some(DataItem::List(_)) => {
+                self.found += 1;
+                DataWriter(&mut self.answer).bytes(key);
+                self.answer.extend_from_slice(data.0);
+            }
+            _ => _ = codec::append_response(response, &mut self.failure),
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Commands that wait for elements.
+
+use super::invocation::{Invocation, KEY_LENGTH};
+use super::{Decoded, Refusal, is_key};
+use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespQuery};
+use ringlane_types::call::{Arguments, Function};
+use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
+
+/// Bytes of all keys: they are kept while the client waits.
+const KEYS_BYTES_MAX: usize = 64 << 10;
+
+/// All words but the last one, and that.
+fn split_last(all: Arguments<'_>) -> (Arguments<'_>, Option<&[u8]>) {
+    let mut rest = all;
+    all.skip(1).for_each(|_| _ = rest.next());
+    (Arguments(&all.0[..all.0.len() - rest.0.len()]), rest.next())
+}
+
+fn millis_of(seconds: Option<&[u8]>) -> Result<u64, Refusal> {
+    let seconds = seconds.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+    let seconds: f64 = seconds.ok_or("ERR timeout is not a float or out of range")?;
+    if seconds < 0.0 {
+        return Err("ERR timeout is negative".into());
+    }
+    let millis = seconds * 1000.0;
+    if !millis.is_finite() || millis > i64::MAX as f64 {
+        return Err("ERR timeout is out of range".into());
+    }
+    Ok(millis.ceil() as u64)
+}
+
+impl RespCommand {
+    /// The program that a command runs which waits until that finds something, and the word with its timeout.
+    pub(super) fn awaited_program(
+        self,
+        mut arguments: Arguments<'_>,
+    ) -> Option<(ProgramCall<'_>, Option<&[u8]>)> {
+        let kind = match self {
+            Self::BLMove => ProgramKind::LMove,
+            Self::BRPopLPush => ProgramKind::RPopLPush,
+            Self::BLMPop => ProgramKind::LMPop,
+            Self::BZMPop => ProgramKind::ZMPop,
+            _ => return None,
+        };
+        let (arguments, timeout) = match kind {
+            ProgramKind::LMove | ProgramKind::RPopLPush => split_last(arguments),
+            _ => {
+                let timeout = arguments.next();
+                (arguments, timeout)
+            }
+        };
+        Some((ProgramCall { kind, arguments }, timeout))
+    }
+}
+
+impl<'b> Invocation<'b, '_> {
+    /// BLPOP and all its like.
+    pub(super) fn pop_or_wait(self) -> Decoded<'b> {
+        let (all, database) = (self.few_arguments()?, self.database);
+        if all.0.len() > KEYS_BYTES_MAX {
+            return Err("ERR the keys to wait for are too long".into());
+        }
+        let waiting = |call: ProgramCall<'b>, millis| match call.keys().all(is_key) {
+            true => Ok(self.ask(RespQuery::Await(ProgramQuery { call, database, millis }))),
+            false => Err(KEY_LENGTH),
+        };
+        if let Some((call, timeout)) = self.command.awaited_program(all) {
+            return waiting(call, millis_of(timeout)?);
+        }
+        let function = match self.command {
+            RespCommand::BLPop => Function::LPop,
+            RespCommand::BRPop => Function::RPop,
+            RespCommand::BZPopMin => Function::ZPopMin,
+            RespCommand::BZPopMax => Function::ZPopMax,
+            _ => {
+                let call = ProgramCall { kind: ProgramKind::XRead, arguments: all };
+                let millis = StreamReading::of(all)?.millis;
+                return millis.map_or_else(|| self.run(call), |millis| waiting(call, millis));
+            }
+        };
+        let (keys, timeout) = split_last(all);
+        if !{ keys }.all(is_key) {
+            return Err(KEY_LENGTH);
+        }
+        let millis = millis_of(timeout)?;
+        Ok(self.ask(RespQuery::Pop(PopQuery { function, database, keys, millis })))
+    }
+}

@@ -1,0 +1,53 @@
+//! The arguments of XREAD, whose keys stand behind its options.
+
+use crate::call::{Arguments, integer};
+
+/// `[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...`
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamReading<'b> {
+    /// Most entries of each stream.
+    pub count: Option<u64>,
+    /// How long to wait for any; 0 is forever.
+    pub millis: Option<u64>,
+    /// The keys, and then for each the id behind which it is read.
+    pub streams: Arguments<'b>,
+    /// The number of keys.
+    pub key_count: usize,
+}
+
+impl<'b> StreamReading<'b> {
+    /// Reads them.
+    ///
+    /// # Errors
+    /// What Redis says of them.
+    pub fn of(mut arguments: Arguments<'b>) -> Result<Self, &'static str> {
+        const SYNTAX: &str = "ERR syntax error";
+        let mut reading = Self::default();
+        loop {
+            let option = arguments.next().ok_or(SYNTAX)?;
+            let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
+            if is(b"STREAMS") {
+                break;
+            }
+            let number = integer(arguments.next().ok_or(SYNTAX)?);
+            if is(b"COUNT") {
+                let count = number.ok_or("ERR value is not an integer or out of range")?;
+                reading.count = u64::try_from(count).ok().filter(|count| *count > 0);
+            } else if is(b"BLOCK") {
+                let millis = number.ok_or("ERR timeout is not an integer or out of range")?;
+                reading.millis = Some(millis.try_into().map_err(|_| "ERR timeout is negative")?);
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        match arguments.count() {
+            0 => Err(SYNTAX),
+            words if words.is_multiple_of(2) => {
+                Ok(Self { streams: arguments, key_count: words / 2, ..reading })
+            }
+            _ => Err(
+                "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
+            ),
+        }
+    }
+}

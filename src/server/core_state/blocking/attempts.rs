@@ -1,0 +1,119 @@
+//! A client that waits tries to take elements: when it comes, and whenever it is called.
+
+use super::{SHORT, Taking, WRONG_TYPE};
+use crate::server::core_message::{CoreMessage, ReplyTo, WaitMessage};
+use crate::server::core_state::CoreState;
+use crate::server::mesh::Mesh;
+use ringlane_engine::{Transaction, WaitAttempt};
+use ringlane_protocol::resp::popped;
+use ringlane_types::call::Arguments;
+use ringlane_types::data::{Data, DataItem};
+use ringlane_types::program::{ProgramCall, ProgramKind};
+use ringlane_types::request::{Allowance, Response};
+
+const TOO_LONG: &[u8] = b"-OOM the answer would be too long: nothing was performed\r\n";
+
+impl CoreState {
+    /// Asks for an element of key number `at`, or of all keys if a program does. Behind the last one it waits.
+    pub(super) fn attempt(&mut self, id: u64, at: usize, mesh: &mut Mesh) {
+        let room_max = self.attempt_room_max();
+        let client = self.waits.clients.get_mut(&id).expect("it waits");
+        if client.has_left(&mut self.connections) {
+            return self.end_wait(id, None, mesh);
+        }
+        // A program without keys has an error to tell.
+        if at >= client.keys.len().max(1) {
+            return self.end_round(id, mesh);
+        }
+        self.waits.for_room.remove(&id);
+        let (waiter, allowance) = (client.waiter, client.allowance);
+        client.asked = Some(at);
+        let attempt = match &client.taking {
+            Taking::Function(function) if self.engine.coordinator().is_none() => {
+                let (function, key) = (*function, client.keys[at].clone());
+                let owner = self.engine.core_of(key.get());
+                let pop = WaitMessage::Pop { waiter, function, key, allowance };
+                return mesh.send(owner, CoreMessage::Wait(pop));
+            }
+            Taking::Function(function) => WaitAttempt::Function(*function, client.keys[at].get()),
+            Taking::Program(kind, database, arguments) => {
+                client.asked = Some(client.keys.len());
+                let call = ProgramCall { kind: *kind, arguments: Arguments(arguments) };
+                WaitAttempt::Program(call, *database)
+            }
+        };
+        let to = ReplyTo { token: client.token, sequence: client.sequence };
+        let asker = to.asker(self.engine.config().core);
+        let (core, transaction) =
+            self.engine.attempt((asker, id), attempt, (allowance.0 as usize, room_max));
+        mesh.send(core, CoreMessage::Transaction(transaction));
+    }
+
+    /// The most room that an attempt is given.
+    fn attempt_room_max(&self) -> usize {
+        let config = &self.node.config;
+        config.wait_bytes_max().max(2 * config.item_bytes_max as usize)
+    }
+
+    /// Takes an attempt that has come home as a transaction.
+    pub(super) fn end_attempt(&mut self, mut transaction: Box<Transaction>, mesh: &mut Mesh) {
+        let (id, room_max) = (transaction.wait().expect("it is one"), self.attempt_room_max());
+        let Some(client) = self.waits.clients.get_mut(&id) else { return };
+        let response = match transaction.answer_attempt() {
+            Ok(response) => response,
+            Err(bytes) if bytes > room_max => return self.end_wait(id, Some(TOO_LONG), mesh),
+            Err(bytes) => return self.await_room(id, bytes as u32),
+        };
+        match (response, &mut client.taking) {
+            (Response::Data(data), Taking::Function(_)) => {
+                let key = &client.keys[client.asked.expect("it has asked")];
+                let element = popped(&key.bytes, data);
+                self.take_element(id, element.as_deref(), mesh);
+            }
+            (Response::WrongType, Taking::Function(_)) => {
+                self.take_element(id, Some(WRONG_TYPE), mesh);
+            }
+            (Response::Data(data), Taking::Program(kind, _, arguments)) => match { data }.next() {
+                Some(DataItem::Null) => self.take_element(id, None, mesh),
+                Some(DataItem::Bytes(settled)) if *kind == ProgramKind::XAwait => {
+                    *arguments = settled.to_vec();
+                    self.take_element(id, None, mesh);
+                }
+                _ => self.end_wait(id, Some(data.0), mesh),
+            },
+            // Nothing was done, and it is called again.
+            (Response::Busy, _) if client.is_listed => self.take_element(id, None, mesh),
+            (response, _) => self.end_wait_with(id, Some(&response), mesh),
+        }
+    }
+
+    /// Answers a client with what it has got, or goes on to its next key.
+    pub(super) fn take_element(&mut self, id: u64, element: Option<&[u8]>, mesh: &mut Mesh) {
+        let Some(client) = self.waits.clients.get(&id) else { return };
+        // A key that gets another type meanwhile ends no wait, as in Redis.
+        match element.filter(|element| !client.is_listed || *element != WRONG_TYPE) {
+            None => self.attempt(id, client.asked.map_or(0, |asked| asked + 1), mesh),
+            Some(element) => self.end_wait_with(id, Some(&Response::Data(Data(element))), mesh),
+        }
+    }
+
+    /// Has a client wait for this many bytes of connection memory, and then try again.
+    pub(super) fn await_room(&mut self, id: u64, bytes: u32) {
+        let Some(client) = self.waits.clients.get_mut(&id) else { return };
+        client.asked = None;
+        self.allow(id, SHORT);
+        self.waits.for_room.insert(id, bytes);
+    }
+
+    /// Charges a client for an answer of up to this length, in place of what it was allowed before.
+    pub(super) fn allow(&mut self, id: u64, allowance: Allowance) {
+        let client = self.waits.clients.get_mut(&id).expect("it waits");
+        if std::mem::replace(&mut client.allowance, allowance) != allowance
+            && let Some(connection) = self.connections.named(client.token)
+        {
+            connection.set_collected(if allowance == SHORT { 0 } else { allowance.0 as usize });
+            let holding = connection.holding();
+            self.memory.settle(client.token.index, &mut connection.charge, holding);
+        }
+    }
+}
