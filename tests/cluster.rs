@@ -36,6 +36,8 @@ mod membership;
 mod names;
 #[path = "cluster/nodes.rs"]
 mod nodes;
+#[path = "cluster/programs.rs"]
+mod programs;
 #[path = "cluster/reads.rs"]
 mod reads;
 #[path = "cluster/relay.rs"]

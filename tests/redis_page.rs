@@ -29,6 +29,11 @@ fn difference(command: RespCommand) -> &'static str {
             "Places come in another order if none is asked for, and `ANY` may choose others."
         }
         DelIfEq => "Of Valkey 9.",
+        SMove => "Keyspace notifications tell of the target first.",
+        Sort | SortRo => {
+            "Patterns [lock all keys](#commands-on-several-collections). `ALPHA` compares bytes; a set with \
+             `BY nosort` comes in that order."
+        }
         IncrEx => "Of Redis 8.8.",
         IncrByFloat => "Adds exactly; refuses hexadecimal numbers, and those beyond 1.8e308.",
         MSet => "Others may see some of the values before the rest.",

@@ -241,6 +241,13 @@ fn no_detour_leads_to_keys_channels_or_databases_of_others() {
         ),
         ("CLIENT TRACKING ON BCAST, ACL SETUSER shop ~*", "-NOPERM -NOPERM"),
         ("PUBSUB NUMSUB own other", "-NOPERM"),
+        (
+            "ZUNION 2 own other, LMPOP 2 own other LEFT, SUNION own3 other",
+            "-NOPERM -NOPERM -NOPERM",
+        ),
+        ("SUNIONSTORE own3 read, SUNIONSTORE read own3, SMOVE read own3 a", ":0 -NOPERM -NOPERM"),
+        ("GEORADIUS own3 0 0 1 km STORE other, PFCOUNT own3 other", "-NOPERM -NOPERM"),
+        ("SORT own3 BY own*, SORT own3 GET *, SORT own3 STORE other", "-NOPERM -NOPERM -NOPERM"),
         ("GET other, RESET, GET own", "-NOPERM +RESET -NOAUTH"),
         ("AUTH root wrong, GET other, AUTH root secret, GET other", "-WRONGPASS -NOPERM +OK $-1"),
         (&format!("SET other {}, PING", "v".repeat(500_000)), "-NOPERM +PONG"),

@@ -9,6 +9,7 @@ use super::record::Record;
 use super::version::Version;
 use ringlane_types::call::Call;
 use ringlane_types::key::{Databases, Key};
+use ringlane_types::program::Told;
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
 
@@ -115,6 +116,14 @@ pub trait ReplicaStore {
     fn work(&self) -> u32 {
         0
     }
+
+    /// How many changes have been noted for clients that listen.
+    fn changes_noted(&self) -> usize {
+        0
+    }
+
+    /// Has them hear of those behind the first `from` as a program wants.
+    fn tell_changes(&mut self, _from: usize, _told: Told) {}
 
     /// Whether a new record can be stored without evicting another.
     fn has_room(&self) -> bool {

@@ -12,6 +12,7 @@ use ringlane_types::call::Call;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
+use ringlane_types::program::Told;
 use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
 
@@ -193,6 +194,14 @@ impl ReplicaStore for ShardStore<'_> {
 
     fn record_count(&self) -> u64 {
         self.shard.record_count()
+    }
+
+    fn changes_noted(&self) -> usize {
+        self.shard.changes_noted()
+    }
+
+    fn tell_changes(&mut self, from: usize, told: Told) {
+        self.shard.tell_changes(from, told);
     }
 
     fn work(&self) -> u32 {

@@ -44,6 +44,7 @@ use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
 mod attempt;
 mod clustered;
 pub(crate) mod execution;
+mod fan_out;
 mod flush;
 mod journaling;
 mod lasting;

@@ -21,6 +21,8 @@ use ringlane_types::request::{Consistency, Request};
 
 #[path = "transactions/flushes.rs"]
 mod flushes;
+#[path = "transactions/programs.rs"]
+mod programs;
 #[path = "transactions/scripts.rs"]
 mod scripts;
 

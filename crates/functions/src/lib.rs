@@ -158,7 +158,9 @@ pub fn run(
         Function::PfCount => hyperloglog::count(item, &mut answer),
         Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),
         Function::Census => Err("ERR only a coordinator counts replicas"),
-        Function::Transaction => Err("ERR only a coordinator performs transactions"),
+        Function::Transaction | Function::Program => {
+            Err("ERR only a coordinator performs transactions")
+        }
         collection => unreachable!("{collection:?} works on no string"),
     };
     outcome.unwrap_or_else(|refusal| {

@@ -341,6 +341,8 @@ functions! {
     PfAdd = 192, Write;
     /// Returns about how many different elements a HyperLogLog has seen.
     PfCount = 193, Read;
+    /// Runs a [program](crate::program::ProgramCall::of_step), as a step of a transaction in a cluster.
+    Program = 200, Write;
     /// Adds an entry to a stream, at the time that is its first argument.
     XAdd = 230, Write;
     /// Removes the oldest entries of a stream.

@@ -27,6 +27,10 @@ const FIRST_LINK: u8 = 16;
 /// Most steps of a transaction: all are performed in one turn.
 pub const STEPS_MAX: usize = 512;
 
+/// The error for one that would hold up its coordinator, or that replicas could not be sent.
+pub const TOO_LARGE: &[u8] =
+    b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
+
 /// The CAS token and deadline of an item; `None` if there is none.
 pub type Seen = Option<(u64, Deadline)>;
 

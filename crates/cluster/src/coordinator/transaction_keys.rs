@@ -7,7 +7,8 @@ use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::Turn;
 use super::phase::Write;
-use ringlane_types::key::{Databases, Key, KeyBuf};
+use ringlane_types::key::{Databases, KEY_BYTES_MAX, Key, KeyBuf};
+use ringlane_types::program::ProgramCall;
 use ringlane_types::request::Request;
 use ringlane_types::transaction::{STEPS_MAX, TransactionStep};
 
@@ -51,11 +52,17 @@ impl Transaction {
     pub(super) fn of(request: &Request<'_>, steps: &[u8], pinned: Databases) -> Option<Box<Self>> {
         let mut keys = vec![KeyBuf::from(request.full_key())];
         for step in TransactionStep::read_all(steps) {
-            let key = step.ok()?.request.full_key();
-            if keys.len() > STEPS_MAX || key.tag(pinned) != request.full_key().tag(pinned) {
-                return None;
+            let step = step.ok()?.request;
+            let named = ProgramCall::of_step(&step.operation).into_iter().flat_map(|it| it.keys());
+            for bytes in named.filter(|key| *key != step.key).chain([step.key]) {
+                let key = Key { database: step.database(), bytes };
+                let is_key = (1..=KEY_BYTES_MAX).contains(&bytes.len());
+                let has_tag = key.tag(pinned) == request.full_key().tag(pinned);
+                if keys.len() > STEPS_MAX || !is_key || !has_tag {
+                    return None;
+                }
+                keys.push(key.into());
             }
-            keys.push(key.into());
         }
         keys.sort_unstable();
         keys.dedup();

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use super::fan_out::Halt;
 use super::messages::{Messages, encoded};
-use super::script::Leg;
 use super::{OWN, Part, Phase, Transaction, Verdict};
 use crate::cluster::{Demand, FOR_TRANSACTION, PeerOutbox};
 use crate::{Engine, quantum};
@@ -163,7 +163,7 @@ impl Replicating {
     /// Takes over a transaction whose due part is of this core.
     pub(super) fn accept(&mut self, mut transaction: Box<Transaction>, pinned: Databases) {
         let due = transaction.due;
-        if transaction.parts[due].asking.tags.is_empty() {
+        if transaction.parts[due].asking.tags.is_empty() && !transaction.fans_out() {
             transaction.parts[due].asking = match transaction.copying_steps() {
                 Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter(), pinned) },
                 None => Asking::of(transaction.parts[due].steps(), pinned),
@@ -180,6 +180,10 @@ impl Replicating {
     /// The coordinator has answered what it was asked under `asker`.
     pub(crate) fn answered(&mut self, asker: ClientRef, response: &Response<'_>) {
         let transaction = self.by_number.get_mut(&asker.connection).expect("it waits for this");
+        if transaction.fans_out() {
+            transaction.programs().answered(0, response);
+            return self.ready.push_back(asker.connection);
+        }
         let asking = &mut transaction.parts[transaction.due].asking;
         let tag = &mut asking.tags[asker.sequence as usize];
         tag.state = TagState::of(response, if asking.is_copying { 1 } else { tag.commands });
@@ -209,9 +213,11 @@ impl Engine {
         may_split: bool,
     ) -> Option<&'static [u8]> {
         let bytes_max = self.coordinator()?.transaction_bytes_max();
-        let is_program = |leg: &Leg| matches!(leg, Leg::Program(_));
-        if transaction.script.iter().any(|script| script.legs.iter().any(is_program)) {
-            return Some(b"-ERR commands on several collections need a node without a cluster\r\n");
+        if transaction.fans_out() {
+            return None;
+        }
+        if transaction.script.as_ref().is_some_and(|script| script.programs.need_locks()) {
+            return Some(SEVERAL_SLOTS);
         }
         let parts = &transaction.parts;
         let may_split = may_split && self.splits_transactions;
@@ -251,6 +257,16 @@ impl Engine {
         {
             let taken = self.transactions.replicating.by_number.remove(&number);
             let mut transaction = taken.expect("what is ready is there");
+            if transaction.fans_out() {
+                match self.fan_out((number, &mut transaction), now, budget, links) {
+                    Halt::Core(core) => pass_on(core, transaction),
+                    Halt::Turn => self.transactions.replicating.accept(transaction, self.pinned),
+                    Halt::Asked => {
+                        self.transactions.replicating.by_number.insert(number, transaction);
+                    }
+                }
+                continue;
+            }
             let spent = self.ask_coordinator(number, &mut transaction, now, links);
             *budget = budget.saturating_sub(spent);
             if transaction.parts[transaction.due].asking.under_way > 0 {

@@ -320,6 +320,13 @@ impl Engine {
             panic!("there is no transaction");
         };
         let context = &Context { now: execution.now, ..*context };
+        if let (Purpose::Program, Stage::Answering(done)) = (execution.purpose, &execution.stage)
+            && done.has_failed()
+            && let Some(call) = execution.form.command.program(Arguments(&execution.commands))
+            && let Some(next) = self.fan_out_instead(done, call, execution.database)
+        {
+            execution.stage = Stage::Planning(next);
+        }
         let stop = loop {
             match &execution.stage {
                 Stage::Planning(_) => {

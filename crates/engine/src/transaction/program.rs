@@ -5,6 +5,11 @@
 //!
 //! A program that is alone begins with little room, and goes home for more if it needs that before it has changed
 //! anything. Among other commands it cannot, so its room is estimated from the lengths of its keys.
+//!
+//! In a cluster one on keys of one hash tag is a single request, which their coordinator runs. For others see
+//! [`fan_out`](super::fan_out).
+
+use std::collections::VecDeque;
 
 use super::messages::Messages;
 use super::{OWN, Part, Pause, SHORT_ANSWER_BYTES, Transaction, Verdict, place_of};
@@ -12,6 +17,7 @@ use crate::adjusting::limit_deadline;
 use crate::{Engine, quantum};
 use ringlane_shard::LongCall;
 use ringlane_types::DatabaseMap;
+use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::Data;
 use ringlane_types::hash::KeyHash;
@@ -37,6 +43,10 @@ pub(super) struct Programs {
     read: usize,
     /// The only program is all that the transaction does.
     is_alone: bool,
+    /// Its programs only read, and need not be atomic.
+    may_fan_out: bool,
+    /// The cores whose next answers are those of programs that a coordinator has run.
+    coordinated: VecDeque<u32>,
 }
 
 /// A program, and what its requests need to be performed.
@@ -73,6 +83,33 @@ impl Programs {
         self.running[number].needs.writes
     }
 
+    /// Whether a cluster cannot run them.
+    pub(super) fn need_locks(&self) -> bool {
+        !self.running.is_empty() && !self.fan_out()
+    }
+
+    /// Whether a cluster runs the only one without locks.
+    pub(super) fn fan_out(&self) -> bool {
+        self.is_alone && self.may_fan_out
+    }
+
+    pub(super) fn is_running(&self, number: usize) -> bool {
+        self.running[number].program.is_some()
+    }
+
+    /// The core and the request that the one with this number waits for.
+    pub(super) fn asked(&self, number: usize) -> Option<(u32, &[u8])> {
+        let running = &self.running[number];
+        running.due.map(|(core, _)| (core, &running.request[..]))
+    }
+
+    /// Gives it the response to that.
+    pub(super) fn answered(&mut self, number: usize, response: &Response<'_>) {
+        let running = &mut self.running[number];
+        running.program.as_mut().expect("it has asked").answered(response);
+        running.due = None;
+    }
+
     /// Most bytes that the answer of the one with this number may have, once its keys are locked.
     pub(super) fn estimate(
         &self,
@@ -91,7 +128,12 @@ impl Programs {
 }
 
 impl Transaction {
-    fn programs(&mut self) -> &mut Programs {
+    /// Whether it is a program that a cluster runs without locks.
+    pub(super) fn fans_out(&self) -> bool {
+        self.script.as_ref().is_some_and(|script| script.programs.fan_out())
+    }
+
+    pub(super) fn programs(&mut self) -> &mut Programs {
         &mut self.script.as_mut().expect("programs are legs").programs
     }
 
@@ -108,6 +150,9 @@ impl Transaction {
 
     /// The answer of its next program.
     pub(super) fn next_program_answer(&mut self) -> Response<'_> {
+        if let Some(core) = self.programs().coordinated.pop_front() {
+            return self.next_answer(core);
+        }
         let programs = self.programs();
         let (message, next) = programs.answers.at(programs.read).expect("one for each program");
         programs.read = next;
@@ -123,10 +168,47 @@ impl Engine {
         call: ProgramCall<'_>,
         database: Database,
     ) {
+        if let Some(key) = self.sole_tag(call, database) {
+            let (step, hash) = (call.to_step(), KeyHash::of_key(key, &self.config.hash_secret));
+            let operation = Operation::Call(Call::new(Function::Program, Arguments(&step)));
+            return self.plan_step(transaction, &Request { key: key.bytes, hash, operation });
+        }
+        self.plan_travelling(transaction, call, database);
+    }
+
+    /// The same of one that is run from this node, whatever its keys are.
+    pub(super) fn plan_travelling(
+        &self,
+        transaction: &mut Transaction,
+        call: ProgramCall<'_>,
+        database: Database,
+    ) {
         let staging = call.staging();
         let keys = call.keys().chain(staging.as_deref());
-        let (program, needs) = (ringlane_programs::start(call), ringlane_programs::needs(call));
+        let (program, mut needs) = (ringlane_programs::start(call), ringlane_programs::needs(call));
+        if self.pinned.contains(database) {
+            needs.reach = needs.reach.min(Reach::Cores);
+        }
         self.plan_program(transaction, (program, needs), keys, database);
+        // One without keys only says what is wrong with it.
+        transaction.programs().may_fan_out = !needs.writes || call.keys().next().is_none();
+    }
+
+    /// A key of a command, if there is a cluster and all keys that it may use have the same hash tag.
+    fn sole_tag<'k>(&self, call: ProgramCall<'k>, database: Database) -> Option<Key<'k>> {
+        self.coordinator()?;
+        let key = |bytes| Key { database, bytes };
+        let first = key(call.target().or_else(|| call.keys().next())?);
+        let has_tag = |bytes| key(bytes).tag(self.pinned) == first.tag(self.pinned);
+        let stays = call.reach() < Reach::Node || self.pinned.contains(database);
+        (stays && call.keys().all(has_tag)).then_some(first)
+    }
+
+    /// Adds a request that stands for a program which the coordinator of its key runs.
+    pub(super) fn plan_step(&self, transaction: &mut Transaction, request: &Request<'_>) {
+        let core = self.owner(request);
+        transaction.begin_stage().programs.coordinated.push_back(core);
+        transaction.push(core, request);
     }
 
     /// Adds a program that names these `keys` of `database`, behind all other commands.
@@ -211,7 +293,12 @@ impl Engine {
     }
 
     /// Lets a program say what it wants. Returns for how many requests that counts.
-    fn step_program(&mut self, transaction: &mut Transaction, number: usize, now: Instant) -> u32 {
+    pub(super) fn step_program(
+        &mut self,
+        transaction: &mut Transaction,
+        number: usize,
+        now: Instant,
+    ) -> u32 {
         let Transaction { script, parts, room, room_max, verdict, .. } = transaction;
         let programs = &mut script.as_mut().expect("programs are legs").programs;
         let context =

@@ -1,7 +1,8 @@
 //! The commands that are programs, and which of their arguments are keys.
 
-use crate::call::{Arguments, integer};
+use crate::call::{Arguments, Call, Function, integer};
 use crate::key::{KEY_BYTES_MAX, hash_tag};
+use crate::request::Operation;
 
 /// A command that is a program, with its arguments as the client sent them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,6 +122,24 @@ impl ProgramKind {
 }
 
 impl<'b> ProgramCall<'b> {
+    /// The arguments of [`Function::Program`] that stand for it: the code of its kind, and its own.
+    pub fn to_step(self) -> Vec<u8> {
+        let mut list = Vec::new();
+        Arguments::push(&mut list, &[self.kind.code()]);
+        list.extend_from_slice(self.arguments.0);
+        list
+    }
+
+    /// The program that an operation stands for, if any.
+    pub fn of_step(operation: &Operation<'b>) -> Option<Self> {
+        let Operation::Call(Call { function: Function::Program, mut arguments, .. }) = *operation
+        else {
+            return None;
+        };
+        let &[code] = arguments.next()? else { return None };
+        Some(Self { kind: ProgramKind::from_code(code)?, arguments })
+    }
+
     /// The keys that it reads or takes from. Of malformed arguments these may be any of them.
     pub fn sources(self) -> impl Iterator<Item = &'b [u8]> + Clone {
         let (mut rest, (sources, target)) = (self.arguments, self.kind.keys());

@@ -9,12 +9,16 @@ use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataItem};
 use ringlane_types::key::Key;
+use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{
     Allowance, Body, Get, Operation as Command, Request, Response, Store, StoreMode,
 };
 use ringlane_types::transaction::{
-    Expected, Link, Role, STEPS_MAX, TransactionOutcome, TransactionStep, seen_in, steps_of,
+    Expected, Link, Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, seen_in,
+    steps_of,
 };
+
+mod programs;
 
 /// Most [work](ReplicaStore::work) of its steps: as much as reading 16 MiB, or writing half of that.
 const WORK_MAX: u32 = 16 << 10;
@@ -22,9 +26,6 @@ const WORK_MAX: u32 = 16 << 10;
 const CARRIED_BYTES_MAX: usize = 8 << 20;
 /// Bytes of an entry beside its key and value, at most.
 const ENTRY_BYTES: usize = 48;
-
-const TOO_LARGE: &[u8] =
-    b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
 
 const OTHER_TAG: &[u8] =
     b"-CROSSSLOT in a cluster all keys of a command have one {tag}: nothing was performed\r\n";
@@ -61,6 +62,10 @@ struct Run<'t> {
     work_before: u32,
     /// It has used a key of which other nodes may have a newer record.
     is_trial: bool,
+    /// What its programs have computed, in requests.
+    computed: usize,
+    /// It has run some, so its answers could not be foreseen.
+    has_programs: bool,
 }
 
 impl Coordinator {
@@ -83,10 +88,19 @@ impl Coordinator {
         let steps = steps_of(&request.operation).expect("it is a transaction");
         let steps: Vec<_> = TransactionStep::read_all(steps).flatten().collect();
         let (version, work_before) = (*version, turn.store.work());
-        let mut run = Run { transaction, version, former_bytes: 0, work_before, is_trial: false };
+        let mut run = Run {
+            transaction,
+            version,
+            former_bytes: 0,
+            work_before,
+            is_trial: false,
+            computed: 0,
+            has_programs: false,
+        };
         let outcome = self
             .check_steps(&steps, allowance, turn)
-            .and_then(|()| self.execute_steps(&mut run, &steps, turn));
+            .and_then(|()| self.execute_steps(&mut run, &steps, turn))
+            .and_then(|answers| run.check_room(answers, allowance));
         let outcome = if run.is_trial { Err(Refusal::Overtaken) } else { outcome };
         if outcome.is_err() {
             transaction.roll_back(version, turn);
@@ -181,7 +195,18 @@ impl Coordinator {
                     };
                     self.copy_value(run, source, &request, &mut answers, turn)?;
                 }
-                _ => self.perform_request(run, &request, &mut answers, turn)?,
+                (_, operation) => match ProgramCall::of_step(&operation) {
+                    Some(call) => {
+                        let mut program = ringlane_programs::start(call);
+                        self.run_program(
+                            run,
+                            (&mut *program, request.database()),
+                            &mut answers,
+                            turn,
+                        )?;
+                    }
+                    None => self.perform_request(run, &request, &mut answers, turn)?,
+                },
             }
             let (before, answer) = answers.split_at_mut(start);
             *before.last_chunk_mut().expect("just added") = (answer.len() as u32).to_le_bytes();
@@ -331,6 +356,16 @@ impl Coordinator {
 }
 
 impl Run<'_> {
+    /// Refuses the answers of programs that its client has no room for.
+    fn check_room(&self, answers: Vec<u8>, allowance: usize) -> Result<Vec<u8>, Refusal> {
+        match answers.len() {
+            bytes if self.has_programs && bytes > allowance => {
+                Err(Refusal::NeedsRoom(bytes + bytes / 8))
+            }
+            _ => Ok(answers),
+        }
+    }
+
     /// Refuses to go on when it has held the core for long.
     fn check_work<S: ReplicaStore, O>(&self, turn: &Turn<'_, S, O>) -> Result<(), Refusal> {
         let work = turn.store.work().wrapping_sub(self.work_before);

@@ -1,0 +1,86 @@
+//! A program of a cluster that only reads, on keys of several hash tags, or more than a coordinator can in one turn.
+//!
+//! It stays on the node of its client, and each of its requests is an ordinary read of a quorum, asked by the core
+//! of that key. Nothing is locked: like MGET, it may see one key before a change and another one after it.
+
+use super::{Phase, Transaction, Verdict};
+use crate::Engine;
+use crate::cluster::{Demand, FOR_TRANSACTION, PeerOutbox};
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_types::codec;
+use ringlane_types::data::Data;
+use ringlane_types::key::Database;
+use ringlane_types::program::ProgramCall;
+use ringlane_types::request::{Allowance, Consistency, Response};
+use ringlane_types::time::Instant;
+use ringlane_types::transaction::TOO_LARGE;
+
+/// A request that is handed to the coordinator counts as this many.
+const ASKED_REQUESTS: u32 = 8;
+
+/// Why such a program does not go on here.
+pub(super) enum Halt {
+    /// It has asked the coordinator.
+    Asked,
+    /// The turn has no time left.
+    Turn,
+    /// It goes to this core.
+    Core(u32),
+}
+
+impl Engine {
+    /// What takes the place of a transaction of nothing but `call` if a coordinator has found that too long.
+    pub(super) fn fan_out_instead(
+        &self,
+        refused: &Transaction,
+        call: ProgramCall<'_>,
+        database: Database,
+    ) -> Option<Box<Transaction>> {
+        let failure = codec::decode_response(&refused.failure).ok()?;
+        if call.writes()
+            || !matches!(failure, Response::Data(Data(TOO_LARGE)))
+            || refused.fans_out()
+        {
+            return None;
+        }
+        let mut transaction = Box::new(Transaction::new(refused.client, false));
+        transaction.room_max = refused.room_max;
+        self.plan_travelling(&mut transaction, call, database);
+        transaction.leave_program_alone();
+        Some(transaction)
+    }
+
+    /// Runs the program of the transaction with this `number` as far as it gets.
+    pub(super) fn fan_out(
+        &mut self,
+        (number, transaction): (u32, &mut Transaction),
+        now: Instant,
+        budget: &mut u32,
+        links: &mut (impl PeerOutbox + ?Sized),
+    ) -> Halt {
+        while transaction.verdict == Verdict::Performed && transaction.programs().is_running(0) {
+            if *budget == 0 {
+                return Halt::Turn;
+            }
+            let Some((core, request)) = transaction.programs().asked(0) else {
+                *budget = budget.saturating_sub(self.step_program(transaction, 0, now));
+                continue;
+            };
+            if core != self.config.core {
+                return Halt::Core(core);
+            }
+            let request = codec::decode_request(request).expect(super::OWN);
+            assert!(!request.operation.may_change(), "only what reads fans out");
+            let request = &request.with_allowance(Allowance::FULL);
+            let point = self.point(request.full_key()).expect("there is a ring");
+            let asker =
+                ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
+            let demand = Demand { request, consistency: Consistency::Configured, point };
+            self.ask_replicas(asker, demand, now, links);
+            *budget = budget.saturating_sub(ASKED_REQUESTS);
+            return Halt::Asked;
+        }
+        transaction.enter(Phase::Done);
+        Halt::Core(transaction.client.core)
+    }
+}

@@ -1,0 +1,216 @@
+//! Programs on a real shard, against what their commands do to maps in memory. With little room they take the ways
+//! that large collections take.
+
+mod bench;
+
+use std::collections::BTreeMap;
+
+use bench::Bench;
+use proptest::prelude::*;
+use proptest::sample::select;
+use ringlane_shard::Eviction;
+use ringlane_types::call::Function::{self, *};
+use ringlane_types::program::ProgramKind::{self, *};
+
+type Scores = BTreeMap<String, i64>;
+
+fn bench() -> Bench {
+    Bench::new(32 << 20, Eviction::Lru)
+}
+
+fn fill(bench: &mut Bench, function: Function, key: &str, words: impl Iterator<Item = String>) {
+    for some in words.collect::<Vec<_>>().chunks(100) {
+        assert!(bench.call(function, key, &some.join(" "))[0].parse::<u32>().is_ok());
+    }
+}
+
+fn numbers(range: std::ops::Range<u32>) -> impl Iterator<Item = String> {
+    range.map(|number| number.to_string())
+}
+
+/// Members and scores as ZRANGE answers them.
+fn ranked(scores: Scores) -> Vec<String> {
+    let mut all: Vec<_> = scores.into_iter().map(|(name, score)| (score, name)).collect();
+    all.sort();
+    all.into_iter().flat_map(|(score, name)| [name, score.to_string()]).collect()
+}
+
+fn combined(kind: ProgramKind, aggregate: &str, sources: &[(&Scores, i64)]) -> Scores {
+    let mut result = Scores::new();
+    for name in sources.iter().flat_map(|(scores, _)| scores.keys()) {
+        let found = || sources.iter().filter_map(|(it, weight)| Some(it.get(name)? * weight));
+        let is_in = match kind {
+            ZInter => found().count() == sources.len(),
+            ZDiff => found().count() == 1 && sources[0].0.contains_key(name),
+            _ => true,
+        };
+        let score = match aggregate {
+            "MIN" => found().min(),
+            "MAX" => found().max(),
+            _ => Some(found().sum()),
+        };
+        result.extend(score.filter(|_| is_in).map(|score| (name.clone(), score)));
+    }
+    result
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn sets_are_combined_as_maps_are(
+        contents in proptest::array::uniform3(proptest::collection::btree_map("[a-z]{1,2}", 1..9i64, 0..400)),
+        chosen in proptest::collection::vec((0..3usize, 1..4i64), 1..4),
+        (kind, stored) in select(&[(ZInter, ZInterStore), (ZUnion, ZUnionStore), (ZDiff, ZDiffStore)]),
+        aggregate in select(&["SUM", "MIN", "MAX"]),
+        target in 0..4,
+        room_max in select(&[8usize << 10, 8 << 20]),
+    ) {
+        let (mut bench, mut contents) = (bench(), contents);
+        contents[0].values_mut().for_each(|score| *score = 1);
+        fill(&mut bench, SAdd, "k0", contents[0].keys().cloned());
+        for (key, scores) in [("k1", &contents[1]), ("k2", &contents[2])] {
+            fill(&mut bench, ZAdd, key, scores.iter().map(|(name, score)| format!("{score} {name}")));
+        }
+        let weight = |weight: i64| if kind == ZDiff { 1 } else { weight };
+        let sources: Vec<_> = chosen.iter().map(|it| (&contents[it.0], weight(it.1))).collect();
+        let mut words = chosen.len().to_string();
+        words.extend(chosen.iter().map(|it| format!(" k{}", it.0)));
+        if kind != ZDiff {
+            words += &format!(" AGGREGATE {aggregate} WEIGHTS");
+            words.extend(chosen.iter().map(|it| format!(" {}", it.1)));
+        }
+        let expected = ranked(combined(kind, aggregate, &sources));
+        prop_assert_eq!(&bench.run(kind, &format!("{words} WITHSCORES")), &expected);
+
+        bench.room.1 = room_max;
+        let others = (0..3).filter(|at| *at != target && !contents[*at as usize].is_empty()).count();
+        let count = bench.run(stored, &format!("k{target} {words}"));
+        prop_assert_eq!(count, [(expected.len() / 2).to_string()]);
+        prop_assert_eq!(&bench.call(ZRange, &format!("k{target}"), "0 -1 WITHSCORES"), &expected);
+        prop_assert_eq!(bench.item_count() as usize, others + usize::from(!expected.is_empty()));
+        bench.shard.check_invariants();
+    }
+
+    #[test]
+    fn lists_are_sorted_as_vectors_are(
+        mut list in proptest::collection::vec(0..200u32, 0..400),
+        (by, is_descending, gets) in any::<(bool, bool, bool)>(),
+        (offset, count) in (-1..100i64, -1..400i64),
+        target in select(&["list", "other"]),
+        room_max in select(&[8usize << 10, 8 << 20]),
+    ) {
+        let mut bench = bench();
+        fill(&mut bench, RPush, "list", list.iter().map(u32::to_string));
+        let weight = |number: u32| if by && number < 150 { number * 7 % 10 } else { 0 };
+        for number in 0..150 {
+            bench.call(HSet, &format!("h{number}"), &format!("w {} v v{number}", weight(number)));
+        }
+        list.sort_by_key(|number| (weight(*number), if by { number.to_string() } else { format!("{number:03}") }));
+        if is_descending {
+            list.reverse();
+        }
+        let part = list.iter().skip(offset.max(0) as usize).take(count as usize);
+        let value = |number: &u32| if *number < 150 { format!("v{number}") } else { "nil".into() };
+        let row = |number: &u32| [number.to_string(), value(number)].into_iter().take(1 + usize::from(gets));
+        let expected: Vec<_> = part.flat_map(row).collect();
+        let mut words = format!("list LIMIT {offset} {count}");
+        let options = [(by, " BY h*->w"), (is_descending, " DESC"), (gets, " GET # GET h*->v")];
+        words.extend(options.iter().filter(|it| it.0).map(|it| it.1));
+        prop_assert_eq!(&bench.run(SortRo, &words), &expected);
+
+        bench.room.1 = room_max;
+        prop_assert_eq!(bench.run(Sort, &format!("{words} STORE {target}")), [expected.len().to_string()]);
+        let stored: Vec<_> = expected.iter().map(|value| value.replace("nil", "")).collect();
+        prop_assert_eq!(bench.call(LRange, target, "0 -1"), stored);
+        prop_assert_eq!(bench.call(LLen, &format!("{target}\0staging"), ""), ["0"]);
+    }
+
+    #[test]
+    fn no_arguments_upset_a_program(
+        commands in proptest::collection::vec((1..28u8, proptest::collection::vec(select(&[
+            "l", "s", "z", "z", "0", "1", "2", "-1", "9223372036854775807", "-9223372036854775808", "inf", "LEFT",
+            "MIN", "COUNT", "LIMIT", "WEIGHTS", "AGGREGATE", "BY", "GET", "STORE", "*", "BYSCORE", "BYLEX", "REV", "km",
+        ]), 0..9)), 200),
+    ) {
+        let mut bench = bench();
+        for (code, words) in commands {
+            for (function, key) in [(RPush, "l"), (SAdd, "s"), (ZAdd, "z")] {
+                bench.call(function, key, "1 2");
+            }
+            bench.run(ProgramKind::from_code(code).expect("they have no gaps"), &words.join(" "));
+        }
+        bench.shard.check_invariants();
+    }
+}
+
+#[test]
+fn a_key_that_vanishes_meanwhile_counts_wholly_or_not_at_all() {
+    for (kind, words, whole, without) in [
+        (SInterStore, "t a b", "500", "0"),
+        (SUnionStore, "t a b", "1500", "1000"),
+        (SDiffStore, "a a b", "500", "1000"),
+        (Sort, "b STORE t", "1000", "0"),
+    ] {
+        for request in (1..).step_by(3) {
+            let mut bench = bench();
+            fill(&mut bench, SAdd, "a", numbers(0..1000).map(|it| format!("{it}.5")));
+            fill(&mut bench, SAdd, "b", numbers(500..1500).map(|it| format!("{it}.5")));
+            (bench.room, bench.vanishing) = ((64 << 10, 64 << 10), Some((request, "b")));
+            let count = bench.run(kind, words);
+            assert!(count == [whole] || count == [without], "{kind:?} at {request}: {count:?}");
+            if bench.vanishing.is_some() {
+                assert!(request > 8 && count == [whole]);
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_result_without_memory_leaves_nothing_and_a_move_loses_nothing() {
+    let mut bench = Bench::new(4 << 20, Eviction::None);
+    let long = |number: u32| format!("{number:0200}");
+    bench.call(RPush, "list", &long(0));
+    let mut count = 0;
+    while bench.call(SAdd, "set", &long(count)) == ["1"] {
+        count += 1;
+    }
+    for words in ["copy set", "set set"] {
+        let answer = bench.run(SUnionStore, words).concat();
+        assert!(answer.starts_with("OOM") || answer == "OutOfMemory", "{answer}");
+        assert_eq!(bench.call(SCard, "set", ""), [count.to_string()]);
+        assert_eq!(bench.item_count(), 2);
+    }
+    let mut lists = 0;
+    while bench.call(RPush, &format!("l{lists:03}"), &long(0)) == ["1"] {
+        lists += 1;
+    }
+    assert_eq!(bench.run(RPopLPush, "list next"), ["OutOfMemory"]);
+    assert_eq!(bench.call(LLen, "list", ""), ["1"]);
+}
+
+#[test]
+fn long_elements_are_read_in_smaller_batches_and_long_answers_are_refused() {
+    let mut bench = bench();
+    for number in 0..40 {
+        bench.call(ZAdd, "z", &format!("{number} {number}{}", "x".repeat(50_000)));
+    }
+    assert_eq!(bench.run(ZRangeStore, "t z (0 +inf BYSCORE LIMIT 1 -1"), ["38"]);
+    assert_eq!(bench.run(Sort, "z ALPHA STORE l"), ["40"]);
+    assert!(bench.run(ZUnion, "1 z")[0].contains("--max-item-size"));
+    assert!(bench.run(SortRo, "l ALPHA")[0].contains("--max-item-size"));
+    bench.room.1 = 64 << 10;
+    assert!(bench.run(ZUnion, "1 z")[0].contains("--connection-memory"));
+}
+
+#[test]
+fn an_intersection_costs_as_much_as_its_smallest_set() {
+    let mut bench = bench();
+    fill(&mut bench, SAdd, "large", numbers(0..20_000));
+    fill(&mut bench, SAdd, "small", numbers(19_998..20_002));
+    assert_eq!(bench.run(SInter, "large small"), ["19998", "19999"]);
+    assert_eq!(bench.requests, 4);
+    assert_eq!(bench.run(SInterCard, "2 large large LIMIT 3"), ["3"]);
+    assert_eq!(bench.requests, 4);
+}
