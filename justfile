@@ -17,7 +17,7 @@ lint:
 # The pure core alone: no executor, sockets or clock. Fast to build and test.
 pure:
     .ci/run pure
-    cargo test -p ringlane-types -p ringlane-functions -p ringlane-collections -p ringlane-programs -p ringlane-ring -p ringlane-protocol -p ringlane-shard -p ringlane-pubsub -p ringlane-cluster -p ringlane-engine
+    cargo test -p ringlane-types -p ringlane-functions -p ringlane-collections -p ringlane-programs -p ringlane-ring -p ringlane-protocol -p ringlane-shard -p ringlane-pubsub -p ringlane-scripts -p ringlane-cluster -p ringlane-engine
 
 test:
     .ci/run test

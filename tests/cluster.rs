@@ -44,6 +44,8 @@ mod reads;
 mod relay;
 #[path = "cluster/restarts.rs"]
 mod restarts;
+#[path = "cluster/scripts.rs"]
+mod scripts;
 #[path = "cluster/sealed.rs"]
 mod sealed;
 #[path = "cluster/settings.rs"]

@@ -42,7 +42,8 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 19] = [
+const UNSAFE_ALLOWED: [&str; 20] = [
+    "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
     "crates/scripts/src/lua/meter.rs",
     "crates/scripts/src/lua/native.rs",

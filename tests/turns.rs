@@ -13,6 +13,8 @@ mod memcached;
 mod programs;
 #[path = "turns/redis.rs"]
 mod redis;
+#[path = "turns/scripts.rs"]
+mod scripts;
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

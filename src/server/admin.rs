@@ -318,6 +318,7 @@ impl Admin {
             persistence: node.snapshot_status().as_ref(),
             cores: &cores,
             connections: &connections.concat(),
+            scripts: node.script_counts(),
             redis_cluster: false,
         }))
     }

@@ -119,6 +119,11 @@ pub struct CoreLoad {
 }
 
 impl Node {
+    /// The scripts and functions that it knows.
+    pub(super) fn script_counts(&self) -> ringlane_scripts::ScriptCounts {
+        self.scripts.as_ref().map(|scripts| scripts.counts()).unwrap_or_default()
+    }
+
     /// The shared state of a node that is about to start.
     pub fn new(
         config: Config,

@@ -125,6 +125,10 @@ fn memory(snapshot: &Snapshot<'_>, text: &mut String) {
         maxmemory_policy = eviction_name(snapshot.config.eviction),
         used_memory_dataset = snapshot.sum(|core| core.gauges.item_bytes),
         used_memory_overhead = snapshot.sum(|core| core.gauges.index_bytes),
+        used_memory_scripts = snapshot.scripts.bytes,
+        number_of_cached_scripts = snapshot.scripts.scripts,
+        number_of_functions = snapshot.scripts.functions,
+        number_of_libraries = snapshot.scripts.libraries,
     }
     if let Some(resident) = snapshot.process.resident {
         lines! { text:

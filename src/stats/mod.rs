@@ -238,6 +238,8 @@ pub struct Snapshot<'a> {
     pub cluster: Option<&'a ClusterView>,
     /// Listeners and connections; needed for [`Topic::Connections`] only.
     pub connections: &'a [ConnectionStats],
+    /// The scripts and functions that the node knows.
+    pub scripts: ringlane_scripts::ScriptCounts,
     /// Whether the client that asks sees Redis' cluster mode.
     pub redis_cluster: bool,
 }

@@ -87,6 +87,7 @@ pub(super) fn with_snapshot(
         flushed_at: Instant::from_millis(1_699_999_990_000),
         cores: &cores,
         connections: &connections,
+        scripts: Default::default(),
         redis_cluster: false,
     };
     look(&snapshot);

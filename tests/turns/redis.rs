@@ -27,6 +27,10 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         | SInterStore | SUnionStore | SDiffStore | ZInter | ZUnion | ZDiff | ZInterCard
         | ZInterStore | ZUnionStore | ZDiffStore | ZRangeStore | Sort | SortRo | PfMerge
         | GeoSearchStore => super::programs::largest(command),
+        Eval | EvalSha | EvalRo | EvalShaRo | FCall | FCallRo | Script | Functions | ScriptLoad
+        | ScriptExists | ScriptShow | ScriptFlush | ScriptKill | ScriptHelp | FunctionLoad
+        | FunctionDelete | FunctionFlush | FunctionList | FunctionStats | FunctionKill
+        | FunctionDump | FunctionRestore | FunctionHelp => super::scripts::largest(command),
         Get => &[(FLOOD, "GET a"), (LONG, "GET {key}"), (FEW, "GET long")],
         Set => &[
             (FLOOD, "SET a x PX 100000"),
@@ -299,7 +303,7 @@ fn words(word: &str) -> Vec<Vec<u8>> {
         "{reads}" => ["GET", "u63", "7100000"].repeat(4000).into_iter().map(Into::into).collect(),
         // Each comparison nearly succeeds, wherever it begins.
         "{pattern}" => vec![format!("*{}b", "[^b]*".repeat(200)).into()],
-        word => vec![word.into()],
+        word => vec![super::scripts::text(word).into()],
     }
 }
 
@@ -321,7 +325,7 @@ fn converse(server: &Server, commands: &[u8]) {
 
 /// A server with all that makes commands long: items, long values and keys, channels and patterns.
 fn crowded() -> (Server, Vec<Client>) {
-    let server = measured(&["-m", "512"]);
+    let server = measured(&["-m", "512", "--scripts", "on"]);
     let subscribers = (0..4).map(|subscriber| {
         let mut client = server.connect();
         let channels = (0..7_000).map(|n| format!("channel:{subscriber}:{n}"));

@@ -64,10 +64,11 @@ use ringlane_ring::{Point, REPLICAS_MAX};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::Key;
+use ringlane_types::key::{Database, Key};
 use ringlane_types::request::Consistency;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
+use ringlane_types::{call::Arguments, program::Program};
 
 mod anti_entropy;
 mod attempts;
@@ -174,6 +175,11 @@ pub trait Effects {
     /// since.
     fn present_time(&self, now: Instant) -> Instant {
         now
+    }
+
+    /// The program that these arguments of a script's step stand for. `None` if this node does not run it.
+    fn script(&mut self, _step: Arguments<'_>, _database: Database) -> Option<Box<dyn Program>> {
+        None
     }
 
     /// Answers a client's request.

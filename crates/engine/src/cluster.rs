@@ -24,9 +24,11 @@ use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::version::Version;
 use ringlane_ring::Point;
 use ringlane_shard::{Shard, ShardChange};
+use ringlane_types::call::Arguments;
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::codec;
 use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::program::Program;
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
@@ -99,6 +101,7 @@ impl PeerOutbox for NoPeers {
 pub(super) struct ClusterPart {
     coordinator: Coordinator,
     answers: Answers,
+    pub(crate) scripts: CoreScripts,
     /// When a cluster-wide flush of each database is due.
     flush_at: BTreeMap<Database, Instant>,
     /// What was flushed here, of which other nodes' cores must be notified before any further
@@ -107,6 +110,9 @@ pub(super) struct ClusterPart {
     /// The same, for the node's governor, which ensures that every node hears of it.
     unreported: Option<Box<Flushed>>,
 }
+
+/// What runs scripts, if anything does, and the number of this core.
+type CoreScripts = Option<(std::sync::Arc<crate::ScriptHost>, u32)>;
 
 /// Outgoing answers, as encoded by the codec.
 #[derive(Default)]
@@ -125,6 +131,7 @@ struct Answers {
 pub struct TurnEffects<'h, L: ?Sized> {
     links: &'h mut L,
     answers: &'h mut Answers,
+    scripts: &'h CoreScripts,
 }
 
 impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
@@ -151,6 +158,10 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
     #[inline]
     fn present_time(&self, now: Instant) -> Instant {
         self.links.present_time(now)
+    }
+
+    fn script(&mut self, step: Arguments<'_>, database: Database) -> Option<Box<dyn Program>> {
+        self.scripts.as_ref().and_then(|(host, core)| host.program_of(*core, step, database))
     }
 
     fn answer(&mut self, asker: ClientRef, response: &Response<'_>) {
@@ -234,6 +245,7 @@ impl Engine {
         self.cluster_part = Some(Box::new(ClusterPart {
             coordinator,
             answers: Answers::default(),
+            scripts: None,
             flush_at: BTreeMap::new(),
             unannounced: None,
             unreported: None,
@@ -274,13 +286,13 @@ impl Engine {
         links: &mut (impl PeerOutbox + ?Sized),
     ) {
         let cluster_part = self.cluster_part.as_mut().expect("there is a ring");
-        let ClusterPart { coordinator, answers, unannounced, .. } = &mut **cluster_part;
+        let ClusterPart { coordinator, answers, scripts, unannounced, .. } = &mut **cluster_part;
         if let Some(prefixes) = &mut self.finishing.prefixes {
             // A hit is counted once it is known to be one.
             count_prefix(prefixes, request, &Response::Miss);
         }
         let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, answers };
+        let mut effects = TurnEffects { links, answers, scripts };
         let mut turn = Turn { now, store: &mut store, effects: &mut effects };
         if let Some(flushed) = unannounced.take() {
             coordinator.announce_flush(*flushed, &mut turn);
@@ -393,9 +405,9 @@ impl Engine {
         call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
     ) {
         let Some(cluster_part) = &mut self.cluster_part else { return };
-        let ClusterPart { coordinator, answers, .. } = &mut **cluster_part;
+        let ClusterPart { coordinator, answers, scripts, .. } = &mut **cluster_part;
         let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, answers };
+        let mut effects = TurnEffects { links, answers, scripts };
         call(coordinator, &mut Turn { now, store: &mut store, effects: &mut effects });
     }
 
@@ -486,7 +498,8 @@ impl Engine {
                     ShardChange::Record { key, .. } => Some(key),
                     ShardChange::Flush { .. } | ShardChange::Unknown => None,
                 };
-                let effects = &mut TurnEffects { links, answers: &mut part.answers };
+                let effects =
+                    &mut TurnEffects { links, answers: &mut part.answers, scripts: &None };
                 part.coordinator.tell_change(key, now, effects);
             }
             show(change);

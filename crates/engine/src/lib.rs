@@ -59,7 +59,6 @@ mod prefixes;
 mod progress;
 mod provenance;
 mod quantum;
-mod scripting;
 mod serve;
 pub mod store;
 mod streaming;
@@ -87,7 +86,6 @@ pub use prefixes::{
 };
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
-pub use scripting::ScriptHost;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
 pub use survey::{BIG_KEYS_PER_TYPE, BigKey, Survey, Surveyor};
@@ -96,6 +94,7 @@ pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::Transactions;
 use transaction::execution::Execution;
+pub use transaction::execution::ScriptHost;
 pub use transaction::{Transaction, WaitAttempt};
 pub use waiting_lists::{PLACE_BYTES, RENEW_EVERY, Stock, WaitingLists};
 

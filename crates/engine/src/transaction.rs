@@ -197,6 +197,8 @@ pub(crate) struct Transactions {
     /// On a node that runs scripts; and the cores that busy ones held when this turn began.
     pub(crate) scripts: Option<std::sync::Arc<crate::ScriptHost>>,
     pub(crate) busy_cores: u64,
+    /// Room for the responses that scripts get at once.
+    script_message: Vec<u8>,
 }
 
 impl Transactions {
@@ -214,6 +216,7 @@ impl Transactions {
             journaling: None,
             scripts: None,
             busy_cores: 0,
+            script_message: Vec::new(),
         }
     }
 
@@ -440,7 +443,13 @@ impl Engine {
                 return true;
             }
             match self.advance_as_change(&mut transaction, now, budget) {
-                Ok(core) => pass_on(core, transaction),
+                Ok(core) => {
+                    // Nobody has waited for one that has come and gone at once.
+                    if transaction.is_done() && transaction.is_exclusive() {
+                        self.transactions.locks.yields_turn();
+                    }
+                    pass_on(core, transaction);
+                }
                 Err(pause) => {
                     let queue = match transaction.phase {
                         Phase::Locking => &mut self.transactions.locking,

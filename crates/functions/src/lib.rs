@@ -158,7 +158,7 @@ pub fn run(
         Function::PfCount => hyperloglog::count(item, &mut answer),
         Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),
         Function::Census => Err("ERR only a coordinator counts replicas"),
-        Function::Transaction | Function::Program => {
+        Function::Transaction | Function::Program | Function::Script => {
             Err("ERR only a coordinator performs transactions")
         }
         collection => unreachable!("{collection:?} works on no string"),

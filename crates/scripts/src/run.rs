@@ -17,6 +17,9 @@ use crate::node::{Fate, LongScript, Scripts};
 use crate::registry::{Library, Policy};
 use crate::replies::write_line;
 
+mod foreign;
+
+const NO_FUNCTION: &str = "ERR Function not found";
 /// Longest script or library: its digest is computed at once.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 /// Most libraries that one command loads.
@@ -66,6 +69,13 @@ enum Stage {
         loaded: Vec<Library>,
         policy: Policy,
     },
+    /// The library of another node is noted, and a function of it is run.
+    Borrowing {
+        code: Arc<Code>,
+        name: Vec<u8>,
+        keys: usize,
+        words: Vec<u8>,
+    },
     Running,
 }
 
@@ -80,6 +90,8 @@ pub struct ScriptRun {
     /// Scripts by digest and functions by name, as of this edition of the node's registry.
     known: [HashMap<Box<[u8]>, Callee>; 2],
     known_bytes: usize,
+    /// Libraries of other nodes, the latest first.
+    foreign: Vec<Library>,
     edition: u64,
     command: RespCommand,
     version3: bool,
@@ -104,6 +116,7 @@ impl ScriptRun {
             fiber: None,
             known: Default::default(),
             known_bytes: 0,
+            foreign: Vec::new(),
             edition: 0,
             command: RespCommand::Eval,
             version3: false,
@@ -123,11 +136,11 @@ impl ScriptRun {
     /// If the last one is not done.
     pub fn begin(&mut self, command: RespCommand, arguments: Arguments<'_>, version3: bool) {
         use RespCommand::*;
-        assert!(self.is_done(), "one command at a time");
-        (self.command, self.version3, self.has_written, self.calls) = (command, version3, false, 0);
-        self.buffer.clear();
+        self.reset(command, version3);
         let outcome = match command {
-            Eval | EvalRo | EvalSha | EvalShaRo | FCall | FCallRo => self.begin_call(arguments),
+            Eval | EvalRo | EvalSha | EvalShaRo | FCall | FCallRo => {
+                self.begin_call(arguments, None)
+            }
             ScriptLoad => self.compile({ arguments }.next().unwrap_or_default(), None),
             FunctionLoad => self.load(arguments),
             FunctionRestore => {
@@ -245,13 +258,24 @@ impl ScriptRun {
         self.fiber.iter().for_each(|fiber| fiber.meter().halt(Halt::Interrupted));
     }
 
+    fn reset(&mut self, command: RespCommand, version3: bool) {
+        assert!(self.is_done(), "one command at a time");
+        (self.command, self.version3, self.has_written, self.calls) = (command, version3, false, 0);
+        self.buffer.clear();
+    }
+
     fn fail(&mut self, error: &str) {
         self.stage = Stage::Answered;
         self.buffer.clear();
         write_line(&mut self.buffer, b'-', error.as_bytes());
     }
 
-    fn begin_call(&mut self, mut arguments: Arguments<'_>) -> Result<(), String> {
+    /// With the `foreign` text, the first argument is a name even of EVAL.
+    fn begin_call(
+        &mut self,
+        mut arguments: Arguments<'_>,
+        foreign: Option<&[u8]>,
+    ) -> Result<(), String> {
         use RespCommand::*;
         let is_function = matches!(self.command, FCall | FCallRo);
         let (all, name) = (arguments.0, arguments.next().unwrap_or_default());
@@ -264,23 +288,21 @@ impl ScriptRun {
             }
             Some(Ok(keys)) => Ok(keys),
         }?;
-        let callee = match self.command {
-            Eval | EvalRo => match self.find(false, &code::digest(checked(name)?)) {
-                Some(callee) => callee,
-                None => return self.compile(name, Some((keys, arguments.0.to_vec()))),
-            },
-            FCall | FCallRo => self.find(true, name).ok_or("ERR Function not found")?,
-            _ => {
-                named_digest(name).and_then(|digest| self.find(false, &digest)).ok_or(NO_SCRIPT)?
-            }
-        };
-        if self.command == FCallRo && !callee.flags.forbid_writes() {
-            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
-        }
         if is_function {
             self.heading.clear();
             self.heading.extend_from_slice(&all[..all.len() - arguments.0.len()]);
         }
+        let (found, text) = match (self.command, foreign) {
+            (FCall | FCallRo, Some(text)) => {
+                return self.call_foreign(text, name, (keys, arguments.0));
+            }
+            (FCall | FCallRo, None) => (Some(self.find(true, name).ok_or(NO_FUNCTION)?), None),
+            (Eval | EvalRo, None) => (self.find(false, &code::digest(checked(name)?)), Some(name)),
+            _ => (named_digest(name).and_then(|digest| self.find(false, &digest)), foreign),
+        };
+        let Some(callee) = found else {
+            return self.compile(text.ok_or(NO_SCRIPT)?, Some((keys, arguments.0.to_vec())));
+        };
         self.buffer.extend_from_slice(arguments.0);
         self.run(callee, keys)
     }
@@ -317,6 +339,9 @@ impl ScriptRun {
     /// Runs something with the keys and arguments in the buffer.
     fn run(&mut self, Callee { code, function, flags }: Callee, keys: usize) -> Result<(), String> {
         use RespCommand::*;
+        if self.command == FCallRo && !flags.forbid_writes() {
+            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+        }
         self.may_write = !flags.forbid_writes() && matches!(self.command, Eval | EvalSha | FCall);
         self.start(code, Task::Run { function, keys, version3: self.version3 }, Stage::Running)
     }
@@ -409,17 +434,40 @@ impl ScriptRun {
                 self.run(Callee { flags: code.flags(), code, function: None }, keys)
             }
             Stage::Registering { codes, mut loaded, policy } => {
-                let functions = self.fiber.iter().flat_map(|it| it.exchange().registered.take());
-                let library = Library {
-                    code: (*codes[loaded.len()]).clone(),
-                    functions: functions.collect(),
-                };
-                if library.functions.is_empty() {
-                    return Err("ERR No functions registered".into());
-                }
-                loaded.push(library);
+                loaded.push(self.registered(&codes[loaded.len()])?);
                 self.register_next(codes, loaded, policy)
             }
+            Stage::Borrowing { code, name, keys, words } => {
+                self.keep_foreign(self.registered(&code)?);
+                self.call_foreign(&code.text, &name, (keys, &words))
+            }
+        }
+    }
+
+    /// The library whose code has just been loaded.
+    fn registered(&self, code: &Code) -> Result<Library, &'static str> {
+        let functions: Vec<_> =
+            self.fiber.iter().flat_map(|it| it.exchange().registered.take()).collect();
+        if functions.is_empty() {
+            return Err("ERR No functions registered");
+        }
+        Ok(Library { code: code.clone(), functions })
+    }
+}
+
+impl Scripts {
+    /// Adds the libraries of a [dump](Scripts::dump), without pausing.
+    ///
+    /// # Errors
+    /// What FUNCTION RESTORE would answer.
+    pub fn restore(self: &Arc<Self>, dump: &[u8]) -> Result<(), String> {
+        let (mut run, mut arguments) = (ScriptRun::new(Arc::clone(self)), Vec::new());
+        Arguments::push(&mut arguments, dump);
+        run.begin(RespCommand::FunctionRestore, Arguments(&arguments), false);
+        while run.resume() != ScriptStep::Done {}
+        match run.buffer.strip_prefix(b"-") {
+            Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()),
+            None => Ok(()),
         }
     }
 }

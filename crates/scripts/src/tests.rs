@@ -171,7 +171,7 @@ fn literal() -> impl Strategy<Value = String> {
     };
     let leaf = prop_oneof![
         any::<bool>().prop_map(|yes| yes.to_string()),
-        (any::<i64>(), 20..64).prop_map(|(number, shift)| (number >> shift).to_string()),
+        (any::<i64>(), 20..64u32).prop_map(|(number, shift)| (number >> shift).to_string()),
         any::<i16>().prop_map(|number| format!("{number}/8")),
         proptest::collection::vec(any::<u8>(), 0..40).prop_map(text),
     ];
@@ -203,7 +203,7 @@ proptest! {
     #[test]
     fn no_bytes_upset_the_parsers(
         bytes in proptest::collection::vec(any::<u8>(), 0..40),
-        syntax in r#"[][{}()"\\:,%^$*+?.<>!abcdfisux0-9 -]{0,14}"#,
+        syntax in r#"[\]\[{}()"\\:,%^$*+?.<>!abcdfisux0-9 -]{0,14}"#,
     ) {
         let script = b"for _, a in ipairs(ARGV) do for _, b in ipairs(ARGV) do
             for _, f in ipairs{cjson.decode, cmsgpack.unpack, struct.size, loadstring} do pcall(f, a) end

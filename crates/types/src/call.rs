@@ -343,6 +343,8 @@ functions! {
     PfCount = 193, Read;
     /// Runs a [program](crate::program::ProgramCall::of_step), as a step of a transaction in a cluster.
     Program = 200, Write;
+    /// Runs a script or function, as a step of a transaction in a cluster.
+    Script = 220, Write;
     /// Adds an entry to a stream, at the time that is its first argument.
     XAdd = 230, Write;
     /// Removes the oldest entries of a stream.

@@ -569,6 +569,7 @@ fn with_snapshot(node: &Node, now: Instant, cores: &[CoreStats], look: impl FnOn
         persistence: node.snapshot_status().as_ref(),
         cores,
         connections: &[],
+        scripts: node.script_counts(),
         redis_cluster: false,
     });
 }

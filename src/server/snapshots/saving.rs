@@ -39,9 +39,12 @@ impl Keeper {
     /// Takes a snapshot, and removes those that are no longer kept. A failure leaves everything as it was.
     pub(super) fn save(&self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
         let mut changes = 0;
-        let saved = self
-            .write(node, is_final, &mut changes)
-            .and_then(|it| Ok((it, self.directory.commit()?)));
+        let saved = self.write(node, is_final, &mut changes).and_then(|manifest| {
+            node.scripts
+                .iter()
+                .try_for_each(|it| crate::server::scripts::save(it, &self.config.directory))?;
+            Ok((manifest, self.directory.commit()?))
+        });
         let (manifest, path) = saved.inspect_err(|_| {
             self.order_all(node, || Order::Abandon);
             let _ = self.directory.discard();

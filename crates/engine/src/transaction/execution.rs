@@ -8,9 +8,10 @@ use std::mem;
 mod answers;
 mod dependent;
 mod planning;
+mod scripting;
 mod scripts;
 
-pub(crate) use dependent::nested_program;
+pub use scripting::ScriptHost;
 
 use super::transfer::{COMPARED_BYTES_MAX, Transfer, event_of};
 use super::{Phase, Transaction, Verdict};

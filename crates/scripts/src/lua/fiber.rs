@@ -2,7 +2,6 @@
 
 #![allow(unsafe_code)]
 
-use std::cell::Cell;
 use std::ptr;
 use std::rc::Rc;
 
@@ -14,25 +13,6 @@ use crate::exchange::{Event, Exchange};
 
 /// Lua nests 200 calls of C at most, and our libraries 1,000 levels. Only pages that are touched take memory.
 const STACK_BYTES: usize = 8 << 20;
-
-/// The way from a fiber back to whoever has resumed it.
-#[derive(Debug)]
-pub(super) struct Exit(Cell<*const Yielder<(), Event>>);
-
-impl Exit {
-    pub(super) fn new() -> Self {
-        Self(Cell::new(ptr::null()))
-    }
-
-    /// Puts the fiber aside until it is resumed.
-    pub(super) fn suspend(&self, event: Event) {
-        let yielder = self.0.replace(ptr::null());
-        assert!(!yielder.is_null(), "only a running fiber is suspended");
-        // SAFETY: the pointer is set only while the fiber runs, on whose stack the yielder lies.
-        unsafe { &*yielder }.suspend(event);
-        self.0.set(yielder);
-    }
-}
 
 /// A fiber, and what it shares with its owner.
 pub(crate) struct Fiber {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use mlua_sys as ffi;
 
-use super::fiber::Exit;
+use super::exit::Exit;
 use crate::exchange::{Event, Exchange};
 
 /// How long a script runs before others have their turn.

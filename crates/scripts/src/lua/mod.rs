@@ -11,6 +11,7 @@
 //! Refused: `mlua`'s own interface, which protects each operation by a call of its own, turns errors into objects
 //! that scripts do not expect, and does not let the allocator pause.
 
+mod exit;
 mod fiber;
 mod meter;
 mod native;

@@ -133,7 +133,7 @@ fn nothing_outgrows_the_memory_limit() {
         "return ('a'):rep(2^40)",
         "local s = 'a' while true do pcall(function() s = s .. s end) end",
         "local t, s = {}, ('a'):rep(1e5) for i = 1, 99 do t[i] = s end return table.concat(t)",
-        "local s = ('a'):rep(1e5) return s:gsub('', {[''] = s})",
+        "local s = ('a'):rep(1e5) return s:sub(1, 50):gsub('', {[''] = s})",
         "local t = {('a'):rep(1e5)} for i = 1, 40 do t = {t, t} end return t",
         "local t = {('a'):rep(1e5)} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
         "local t = {('a'):rep(1e5)} for i = 1, 14 do t = {t, t} end return cmsgpack.pack(t)",

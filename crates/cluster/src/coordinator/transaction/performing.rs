@@ -195,6 +195,9 @@ impl Coordinator {
                     };
                     self.copy_value(run, source, &request, &mut answers, turn)?;
                 }
+                (_, Command::Call(Call { function: Function::Script, arguments, .. })) => {
+                    self.run_script(run, (arguments, request.database()), &mut answers, turn)?;
+                }
                 (_, operation) => match ProgramCall::of_step(&operation) {
                     Some(call) => {
                         let mut program = ringlane_programs::start(call);

@@ -6,26 +6,29 @@
 //! Most scripts have keys of one core and end within microseconds. If that core is the one of their connection they
 //! begin at once, without a transaction or a lock. Only one that turns out to be long becomes a transaction, with
 //! the lock that nobody else can have taken meanwhile.
+//!
+//! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
 use std::sync::Arc;
 
+use super::scripting::{Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_answer};
 use super::{Execution, Purpose, ROOM_BYTES_MIN, Stage, resp};
 use crate::adjusting::limit_deadline;
 use crate::defer::{encoded, write_answer};
-use crate::scripting::{Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_answer};
 use crate::transaction::program::UNDECLARED;
-use crate::transaction::{Phase, Transaction};
+use crate::transaction::{OWN, Phase, Transaction};
 use crate::{BoundedOutput, Engine, Outbox, Session, Upcoming, quantum};
 use ringlane_protocol::command_stats::Failure;
-use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm};
+use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
 use ringlane_protocol::{Context, Reply, ReplyForm, Step};
-use ringlane_types::call::Arguments;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::codec;
 use ringlane_types::command::Access;
 use ringlane_types::data::Data;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::{Ask, ProgramNeeds, ProgramStep, Reach, Told};
-use ringlane_types::request::{NEEDS_SLICES, Request, Response};
+use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
 pub(super) const SWITCHED_OFF: &str =
@@ -52,7 +55,7 @@ impl Engine {
             ScriptCall { command, arguments, version3: form.version3, database, user, cores: 0 };
         let cores = self.script_keys(&call).map(|bytes| self.core_of(Key { database, bytes }));
         call.cores = match cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS)) {
-            0 if command.runs_script() => u64::MAX,
+            0 if command.runs_script() && self.cluster_part.is_none() => u64::MAX,
             cores => cores,
         };
         call
@@ -77,11 +80,36 @@ impl Engine {
         session: &mut Session,
         asked: (RespForm, RespCommand, Arguments<'_>),
         database: Database,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), String> {
         let host = self.transactions.scripts.clone().ok_or(SWITCHED_OFF)?;
         let call = self.script_call(session, asked, database);
+        if self.cluster_part.is_some() {
+            return self.plan_script_step(transaction, &host, &call);
+        }
         // Among other commands its answer has as much room as one value.
         self.plan_script_call(transaction, host, call, self.config.shard.item_bytes_max as usize);
+        Ok(())
+    }
+
+    /// Adds a script that the coordinator of its keys runs.
+    fn plan_script_step(
+        &self,
+        transaction: &mut Transaction,
+        host: &ScriptHost,
+        call: &ScriptCall<Arguments<'_>>,
+    ) -> Result<(), String> {
+        let mut keys = self.script_keys(call).map(|bytes| Key { database: call.database, bytes });
+        let key =
+            keys.next().ok_or("ERR in a cluster MULTI takes only scripts that declare a key")?;
+        if keys.any(|other| other.tag(self.pinned) != key.tag(self.pinned)) {
+            return Err(
+                "CROSSSLOT Keys in request don't hash to the same slot: give them one {tag}".into(),
+            );
+        }
+        let step = host.step_of(call, self.config.default_ttl)?;
+        let operation = Operation::Call(Call::new(Function::Script, Arguments(&step)));
+        let hash = KeyHash::of_key(key, &self.config.hash_secret);
+        self.plan_step(transaction, &Request { key: key.bytes, hash, operation });
         Ok(())
     }
 
@@ -97,7 +125,9 @@ impl Engine {
         let (reach, core) =
             match keys.clone().map(|bytes| self.core_of(Key { database, bytes })).max() {
                 Some(core) => (Reach::Cores, core),
-                None if call.command.runs_script() => (Reach::Node, self.config.core_count - 1),
+                None if call.command.runs_script() && self.cluster_part.is_none() => {
+                    (Reach::Node, self.config.core_count - 1)
+                }
                 None => (Reach::Keys, self.config.core),
             };
         let needs = ProgramNeeds { room_min, ..needs_of(&call, reach) };
@@ -133,18 +163,8 @@ impl Engine {
         };
         let call = self.script_call(session, asked, database);
         if !self.may_begin_at_once(&call) {
-            let mut transaction = self.lone_transaction(context, outbox);
-            self.plan_script_call(&mut transaction, Arc::clone(&host), call, 0);
-            transaction.leave_program_alone();
-            if asked.1.runs_script() {
-                await_script(session, asked, context.now, Stage::Planning(transaction));
-            } else {
-                // It has no keys to lock, nor any for replicas.
-                transaction.start(ROOM_BYTES_MIN);
-                transaction.enter(Phase::Following);
-                outbox.transact(self.config.core, transaction);
-                await_script(session, asked, context.now, Stage::Away);
-            }
+            let stage = self.send_script(&host, call, context, outbox);
+            await_script(session, asked, context.now, stage);
         } else {
             let (needs, here) = (needs_of(&call, Reach::Cores), self.config.core);
             let logged = self.shard.journal_records().len();
@@ -170,6 +190,35 @@ impl Engine {
             self.shard.hold_change(self.transactions.is_closed || self.has_locks());
         }
         self.transactions.scripts = Some(host);
+    }
+
+    /// Makes a transaction of a command about scripts. Returns the stage of its connection.
+    fn send_script(
+        &self,
+        host: &Arc<ScriptHost>,
+        call: ScriptCall<Arguments<'_>>,
+        context: &Context<'_>,
+        outbox: &mut impl Outbox,
+    ) -> Stage {
+        let mut transaction = self.lone_transaction(context, outbox);
+        let is_clustered = self.cluster_part.is_some();
+        if is_clustered && self.script_keys(&call).next().is_some() {
+            if let Err(error) = self.plan_script_step(&mut transaction, host, &call) {
+                transaction.fail(format!("-{}\r\n", error.replace(['\r', '\n'], " ")).as_bytes());
+            }
+            return Stage::Planning(transaction);
+        }
+        let needs_locks = call.command.runs_script() && !is_clustered;
+        self.plan_script_call(&mut transaction, Arc::clone(host), call, 0);
+        transaction.leave_program_alone();
+        if needs_locks {
+            return Stage::Planning(transaction);
+        }
+        // It has no keys, neither here nor at replicas.
+        transaction.start(ROOM_BYTES_MIN);
+        transaction.enter(Phase::Following);
+        outbox.transact(self.config.core, transaction);
+        Stage::Away
     }
 
     fn may_begin_at_once(&self, call: &ScriptCall<Arguments<'_>>) -> bool {
@@ -222,7 +271,8 @@ impl Engine {
         let room = super::answer_bytes_max(context);
         let (program_context, client) =
             (self.program_context(context.now, room, room), outbox.asker(0).number());
-        let (mut spent, mut request) = (0u32, Vec::new());
+        let (mut spent, mut request) =
+            (0u32, std::mem::take(&mut self.transactions.script_message));
         let outcome = loop {
             if spent > AT_ONCE_REQUESTS && !runner.is_done() {
                 break Err(None);
@@ -238,19 +288,19 @@ impl Engine {
                     // The request borrows from the runner, so the response waits here.
                     let (told, noted) = (ask.told, self.shard.changes_noted());
                     let Some(requests) = self.perform_at_once(ask, context, &mut request) else {
-                        break Err(Some((request, told)));
+                        break Err(Some((std::mem::take(&mut request), told)));
                     };
                     self.shard.sign_changes(noted, client);
                     self.shard.tell_changes(noted, told);
-                    runner.answered(
-                        host,
-                        &ringlane_types::codec::decode_response(&request).expect(super::super::OWN),
-                    );
+                    runner.answered(host, &codec::decode_response(&request).expect(OWN));
                     requests
                 }
             };
             spent = spent.saturating_add(requests);
         };
+        if request.capacity() <= ROOM_BYTES_MIN {
+            self.transactions.script_message = request;
+        }
         session.spend(spent.min(2 * AT_ONCE_REQUESTS));
         outcome
     }
@@ -274,8 +324,8 @@ impl Engine {
         let mut keep = |response: &Response<'_>| {
             needs_slices =
                 matches!(response, Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. });
-            message.resize(ringlane_types::codec::encoded_response_bytes(response), 0);
-            ringlane_types::codec::encode_response(response, message);
+            message.resize(codec::encoded_response_bytes(response), 0);
+            codec::encode_response(response, message);
         };
         if self.config.core_count == 1 || self.owner(&asked) == self.config.core {
             self.perform_alone(&request, context.now, keep);
@@ -314,6 +364,7 @@ impl Engine {
         while !messages.is_empty()
             && let step = RespDecoder::default().next_collected(messages, context)
             && let Step::Channel { consumed, command, reply } = step.unanswered()
+            && let ChannelCommand::Publish { .. } = command
         {
             self.perform_on_channel(session, command, &reply, context.now, out, outbox);
             self.commands.call(&reply.form);

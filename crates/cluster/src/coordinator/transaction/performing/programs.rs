@@ -1,6 +1,7 @@
 //! [Programs](ringlane_types::program) as steps of a transaction. Replicas get what their requests have done.
 
 use super::{Coordinator, Effects, Refusal, ReplicaStore, Run, Turn};
+use ringlane_types::call::Arguments;
 use ringlane_types::codec;
 use ringlane_types::data::Data;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
@@ -13,9 +14,26 @@ const COMPUTED_MAX: usize = 24 << 10;
 const REQUEST_WORK: usize = 4;
 /// Room of a program, which it has for one turn only, in times of the longest transaction.
 const ROOM_TIMES: usize = 4;
+const NO_SCRIPTS: &[u8] =
+    b"-ERR the node of the keys runs no scripts: start all with --scripts on\r\n";
 const NO_KEY: &[u8] = b"-ERR a key has 1 to 65535 bytes\r\n";
 
 impl Coordinator {
+    /// Runs the script that a step stands for, and appends its answer.
+    pub(super) fn run_script<S: ReplicaStore, O: Effects>(
+        &mut self,
+        run: &mut Run<'_>,
+        (step, database): (Arguments<'_>, Database),
+        answers: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<(), Refusal> {
+        let Some(mut program) = turn.effects.script(step, database) else {
+            codec::append_response(&Response::Data(Data(NO_SCRIPTS)), answers);
+            return Ok(());
+        };
+        self.run_program(run, (&mut *program, database), answers, turn)
+    }
+
     /// Runs a program that begins in `database` to its end, and appends its answer.
     pub(super) fn run_program<S: ReplicaStore, O: Effects>(
         &mut self,

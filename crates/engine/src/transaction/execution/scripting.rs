@@ -1,7 +1,7 @@
 //! Scripts as [programs](ringlane_types::program): each command that one calls becomes requests on single keys.
 //!
 //! Interpreters wait in a pool for each core, so that they stay in its caches. One that is at work belongs to its
-//! program and travels with it. Where a script runs is decided in `transaction/execution/scripts.rs`.
+//! program and travels with it. Where a script runs is decided in `scripts`, beside this.
 
 use std::sync::{Arc, Mutex};
 
@@ -17,6 +17,7 @@ use ringlane_types::users::User;
 
 mod busy;
 mod runner;
+mod step;
 
 pub(crate) use runner::{Runner, published_and_answer};
 
@@ -68,10 +69,14 @@ impl ScriptHost {
 
     /// An interpreter of `core` that has begun a call.
     pub(crate) fn begin(&self, core: u32, call: ScriptCall<Arguments<'_>>) -> Box<Runner> {
-        let idle = self.pools[core as usize].0.lock().expect("a panic ends the process").pop();
-        let mut runner = idle.unwrap_or_else(|| Box::new(Runner::new(Arc::clone(&self.scripts))));
-        runner.begin(call);
+        let mut runner = self.take(core);
+        runner.begin(call, None);
         runner
+    }
+
+    fn take(&self, core: u32) -> Box<Runner> {
+        let idle = self.pools[core as usize].0.lock().expect("a panic ends the process").pop();
+        idle.unwrap_or_else(|| Box::new(Runner::new(Arc::clone(&self.scripts))))
     }
 
     /// Takes it back.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bumpalo::Bump;
 
+use super::super::dependent::nested_program;
 use super::{ScriptCall, ScriptHost};
 use crate::quantum;
-use crate::transaction::execution::nested_program;
 use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm, RespQuery};
 use ringlane_protocol::{
@@ -93,10 +93,14 @@ impl Runner {
         }
     }
 
-    pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>) {
+    /// Begins a call, which comes with the `foreign` text of what it runs if that is another node's.
+    pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<&[u8]>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
         self.run.cores = call.cores;
-        self.run.begin(call.command, call.arguments, call.version3);
+        match foreign {
+            Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
+            None => self.run.begin(call.command, call.arguments, call.version3),
+        }
     }
 
     /// Whether all that is left is to take its answer.

@@ -18,6 +18,9 @@ const BUSY: &[u8] = b"-BUSY a script is running: wait, or use SCRIPT KILL or FUN
 impl Engine {
     /// Has scripts be run from now on.
     pub fn allow_scripts(&mut self, host: Arc<ScriptHost>) {
+        if let Some(cluster_part) = &mut self.cluster_part {
+            cluster_part.scripts = Some((Arc::clone(&host), self.config.core));
+        }
         self.transactions.scripts = Some(host);
     }
 
@@ -40,6 +43,11 @@ impl Engine {
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
+        // The connection's own script may have ended in this very turn.
+        self.follow_scripts();
+        if self.transactions.busy_cores == 0 {
+            return;
+        }
         let is_busy = |core: u32| self.transactions.busy_cores >> (core % u64::BITS) & 1 == 1;
         // A command on several keys is not cut in two.
         let is_refused = |Asked { reply, owner, .. }: &Asked<'_>| {

@@ -1,0 +1,125 @@
+//! A script as a step of a transaction in a cluster, which the coordinator of its keys runs in one turn.
+//!
+//! That may be on another node, which knows neither the script nor the user. So the step brings all it needs:
+//!
+//! ```text
+//! command  version  default TTL  rights  text  digest or function  NUMKEYS  keys and arguments
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Runner, ScriptCall, ScriptHost};
+use crate::adjusting::limit_deadline;
+use ringlane_protocol::resp::RespCommand;
+use ringlane_types::call::{Arguments, integer};
+use ringlane_types::key::Database;
+use ringlane_types::program::{Program, ProgramContext, ProgramStep};
+use ringlane_types::request::Response;
+use ringlane_types::time::Deadline;
+use ringlane_types::users::{Rights, User};
+
+/// For how many requests a slice counts: a coordinator gives up on a script after about a hundred.
+const SLICE_REQUESTS: u32 = 256;
+/// Stands for rights without limits, which no list of rules begins like.
+const UNLIMITED: &str = "*";
+
+impl ScriptHost {
+    /// The arguments of the step for a call. The error is one for the client.
+    pub(crate) fn step_of(
+        &self,
+        call: &ScriptCall<Arguments<'_>>,
+        default_ttl: Option<Duration>,
+    ) -> Result<Vec<u8>, String> {
+        let mut rest = call.arguments;
+        let (text, name) = self.scripts.export(call.command, rest.next().unwrap_or_default())?;
+        let rights = call.user.as_ref().map_or(UNLIMITED.into(), |user| user.rights().to_string());
+        let ttl = default_ttl.map_or(String::new(), |ttl| ttl.as_secs().to_string());
+        let (command, version) =
+            (call.command.spec().command.name, if call.version3 { "3" } else { "2" });
+        let mut step = Vec::new();
+        for word in [
+            command.as_bytes(),
+            version.as_bytes(),
+            ttl.as_bytes(),
+            rights.as_bytes(),
+            &text,
+            &name,
+        ] {
+            Arguments::push(&mut step, word);
+        }
+        step.extend_from_slice(rest.0);
+        Ok(step)
+    }
+
+    /// The program of a step, which may be anything, for the coordinator of `core`.
+    pub(crate) fn program_of(
+        self: &Arc<Self>,
+        core: u32,
+        mut step: Arguments<'_>,
+        database: Database,
+    ) -> Option<Box<dyn Program>> {
+        let command = RespCommand::named(step.next()?).filter(|command| command.runs_script())?;
+        let version3 = step.next()? == b"3";
+        let default_ttl = integer(step.next()?).and_then(|seconds| u32::try_from(seconds).ok());
+        let user = match str::from_utf8(step.next()?).ok()? {
+            UNLIMITED => None,
+            rules => {
+                let mut rights = Rights::NONE;
+                rules.split_whitespace().try_for_each(|rule| rights.apply(rule, |_| true)).ok()?;
+                Some(User::new(b"", Arc::new(rights)))
+            }
+        };
+        let text = step.next()?;
+        let mut runner = self.take(core);
+        runner.begin(
+            ScriptCall { command, arguments: step, version3, database, user, cores: 0 },
+            Some(text),
+        );
+        let default_ttl = default_ttl.map(|seconds| Duration::from_secs(seconds.into()));
+        Some(Box::new(StepProgram {
+            host: Arc::clone(self),
+            core,
+            runner: Some(runner),
+            default_ttl,
+        }))
+    }
+}
+
+struct StepProgram {
+    host: Arc<ScriptHost>,
+    core: u32,
+    /// `None` only while it is dropped.
+    runner: Option<Box<Runner>>,
+    default_ttl: Option<Duration>,
+}
+
+impl Program for StepProgram {
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        let mut step = self.runner.as_mut().expect("it is there").next(&self.host, context);
+        match (&mut step, self.default_ttl) {
+            (ProgramStep::Worked(requests @ u32::MAX), _) => *requests = SLICE_REQUESTS,
+            (ProgramStep::Ask(ask), Some(ttl)) => {
+                limit_deadline(&mut ask.operation, Deadline::at(context.now.after(ttl)));
+            }
+            _ => {}
+        }
+        step
+    }
+
+    fn answered(&mut self, response: &Response<'_>) {
+        self.runner.as_mut().expect("it is there").answered(&self.host, response);
+    }
+}
+
+impl Drop for StepProgram {
+    fn drop(&mut self) {
+        self.runner.take().into_iter().for_each(|runner| self.host.end(self.core, runner));
+    }
+}
+
+impl std::fmt::Debug for StepProgram {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("StepProgram").field("core", &self.core).finish_non_exhaustive()
+    }
+}

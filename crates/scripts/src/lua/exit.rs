@@ -1,0 +1,29 @@
+//! The way out of a fiber, from any depth.
+
+#![allow(unsafe_code)]
+
+use std::cell::Cell;
+use std::ptr;
+
+use corosensei::Yielder;
+
+use crate::exchange::Event;
+
+/// The way from a fiber back to whoever has resumed it.
+#[derive(Debug)]
+pub(super) struct Exit(pub(super) Cell<*const Yielder<(), Event>>);
+
+impl Exit {
+    pub(super) fn new() -> Self {
+        Self(Cell::new(ptr::null()))
+    }
+
+    /// Puts the fiber aside until it is resumed.
+    pub(super) fn suspend(&self, event: Event) {
+        let yielder = self.0.replace(ptr::null());
+        assert!(!yielder.is_null(), "only a running fiber is suspended");
+        // SAFETY: the pointer is set only while the fiber runs, on whose stack the yielder lies.
+        unsafe { &*yielder }.suspend(event);
+        self.0.set(yielder);
+    }
+}
