@@ -285,7 +285,7 @@ fn ringlane_answers_as_the_conversations_say() {
         // Lines are understood where only Redis' protocol is spoken.
         let (port, redis_port) = (free_port(), free_port());
         let redis = redis_port.to_string();
-        let mut flags = vec!["--cores", cores, "--redis-port", &redis];
+        let mut flags = vec!["--cores", cores, "--redis-port", &redis, "--scripts", "on"];
         match kind {
             Kind::Plain => {}
             Kind::Guarded => flags.extend(["--auth-file", USERS]),

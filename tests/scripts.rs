@@ -1,0 +1,197 @@
+//! Scripts on a real server: atomic over cores, bounded, under their user's rights, and kept.
+
+mod live;
+#[path = "support/resp.rs"]
+mod resp;
+
+use live::{Client, Server};
+
+const ON: [&str; 4] = ["--scripts", "on", "--cpus", "0,0"];
+
+fn start(flags: &[&str]) -> Server {
+    Server::start(&[&ON, flags].concat())
+}
+
+/// The items of the next answer, separated by spaces.
+fn answer(client: &mut Client) -> String {
+    let line = client.line();
+    match (line.as_bytes()[0], line[1..].parse::<usize>()) {
+        (b'*', Ok(count)) => Vec::from_iter((0..count).map(|_| answer(client))).join(" "),
+        (b'$', Ok(_)) => client.line(),
+        _ => line,
+    }
+}
+
+fn ask(client: &mut Client, words: &[&str]) -> String {
+    client.send(&resp::command(words));
+    answer(client)
+}
+
+#[test]
+fn nobody_sees_a_script_half_done() {
+    // With many rounds it takes several turns.
+    const MOVE: &str =
+        "for i = 1, ARGV[1] do redis.call('decr', KEYS[1]) redis.call('incr', KEYS[2]) end
+        return redis.call('get', KEYS[1]) + redis.call('get', KEYS[2])";
+    let server = start(&[]);
+    let banks: Vec<[String; 2]> = (0..8)
+        .map(|bank| {
+            ["from", "to"]
+                .map(|it| if bank < 4 { format!("{{{bank}}}{it}") } else { format!("{bank}{it}") })
+        })
+        .collect();
+    std::thread::scope(|scope| {
+        for rounds in ["1", "1", "200", "200"] {
+            let (mut client, banks) = (server.connect(), &banks);
+            scope.spawn(move || {
+                for [from, to] in banks.iter().cycle().take(24) {
+                    assert_eq!(ask(&mut client, &["EVAL", MOVE, "2", from, to, rounds]), ":0");
+                }
+            });
+        }
+    });
+    for [_, to] in &banks {
+        assert_eq!(ask(&mut server.connect(), &["GET", to]), "1206");
+    }
+}
+
+#[test]
+fn undeclared_keys_are_those_of_the_cores_of_declared_ones() {
+    let server = start(&["--pinned-databases", "1"]);
+    let client = &mut server.connect();
+    let count = "local n = 0 for i = 1, 64 do n = n + (redis.pcall('set', ARGV[1] .. i, 1).ok and 1 or 0) end return n";
+    assert_eq!(ask(client, &["EVAL", count, "1", "{tag}", "{tag}"]), ":64");
+    assert_eq!(ask(client, &["EVAL", count, "0", "key"]), ":64");
+    assert_ne!(ask(client, &["EVAL", count, "1", "{tag}", "key"]), ":64");
+    ask(client, &["SELECT", "1"]);
+    assert_eq!(ask(client, &["EVAL", count, "1", "any", "key"]), ":64");
+}
+
+#[test]
+fn commands_of_a_script_may_take_slices() {
+    let server = start(&[]);
+    let script = "local t = {} for i = 1, 5000 do t[i] = i end
+        for i = 1, 4 do redis.call('rpush', KEYS[1], unpack(t)) end";
+    let reading =
+        "return {#redis.call('lrange', KEYS[1], 0, -1), redis.call('lrem', KEYS[1], 0, 7)}";
+    let client = &mut server.connect();
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        assert_eq!(ask(client, &["EVAL", script, "1", key]), "$-1");
+        assert_eq!(ask(client, &["EVAL", reading, "1", key]), ":20000 :4");
+    }
+}
+
+#[test]
+fn a_script_without_an_end_is_told_of_and_killed() {
+    let server = start(&["--script-busy-after", "10ms", "--script-time-limit", "10m"]);
+    let (stuck, other) = (&mut server.connect(), &mut server.connect());
+    stuck.send(&resp::command(&[
+        "EVAL",
+        "while true do pcall(redis.call, 'get', KEYS[1]) end",
+        "1",
+        "key",
+    ]));
+    server.wait_for("BUSY", |server| ask(&mut server.connect(), &["PING"]).starts_with("-BUSY"));
+    assert!(ask(other, &["GET", "key"]).starts_with("-BUSY"));
+    assert_eq!(ask(other, &["SCRIPT", "KILL"]), "+OK");
+    assert!(answer(stuck).contains("killed by user"));
+    assert_eq!(ask(stuck, &["GET", "key"]), "$-1");
+}
+
+#[test]
+fn limits_end_a_script_and_what_it_has_written_stays() {
+    let server = start(&["--script-time-limit", "1s", "--script-memory", "2MiB"]);
+    let client = &mut server.connect();
+    for (rest, limit) in
+        [("while true do end", "--script-time-limit"), ("return ('a'):rep(3e6)", "--script-memory")]
+    {
+        let told =
+            ask(client, &["EVAL", &format!("redis.call('incr', KEYS[1]) {rest}"), "1", "key"]);
+        assert!(told.contains(limit), "{told}");
+    }
+    assert_eq!(ask(client, &["GET", "key"]), "2");
+}
+
+#[test]
+fn each_command_needs_the_rights_of_the_user() {
+    let server = Server::start_guarded(&[&ON[..], &["--requirepass", "secret"]].concat());
+    let client = &mut server.connect();
+    assert_eq!(ask(client, &["AUTH", "secret"]), "+OK");
+    let user = "ACL SETUSER eve on >word +@all -del ~own* &news db=0";
+    assert_eq!(ask(client, &Vec::from_iter(user.split(' '))), "+OK");
+    assert_eq!(ask(client, &["AUTH", "eve", "word"]), "+OK");
+    let mut call = |command: &str| {
+        let words = ["EVAL", "return redis.call(unpack(ARGV))", "0"].into_iter();
+        ask(client, &Vec::from_iter(words.chain(command.split(' '))))
+    };
+    assert_eq!([call("set own 1"), call("publish news x")], ["+OK", ":0"]);
+    for command in [
+        "get other",
+        "set other 1",
+        "del own",
+        "mget own other",
+        "rename own other",
+        "sunion own other",
+        "blpop other 0",
+        "sort own by other*",
+        "select 1",
+        "move own 1",
+        "copy own own db 1",
+        "publish other x",
+    ] {
+        assert!(call(command).starts_with("-NOPERM"), "{command}");
+    }
+    for command in [
+        "flushall",
+        "config get *",
+        "acl setuser eve allkeys",
+        "eval 1 0",
+        "multi",
+        "subscribe news",
+    ] {
+        assert!(call(command).contains("not allowed from script"), "{command}");
+    }
+}
+
+#[test]
+fn what_a_script_does_reaches_subscribers_and_those_who_wait() {
+    let server = start(&[]);
+    let [mut subscriber, mut waiter, mut client] = [(); 3].map(|()| server.connect());
+    assert_eq!(ask(&mut subscriber, &["SUBSCRIBE", "news"]), "subscribe news :1");
+    for key in ["a", "b", "c", "d"] {
+        waiter.send(&resp::command(&["BLPOP", key, "0"]));
+        let script =
+            "redis.call('publish', 'news', KEYS[1]) return redis.call('rpush', KEYS[1], 'job')";
+        assert_eq!(ask(&mut client, &["EVAL", script, "1", key]), ":1");
+        assert_eq!(answer(&mut subscriber), format!("message news {key}"));
+        assert_eq!(answer(&mut waiter), format!("{key} job"));
+    }
+}
+
+#[test]
+fn functions_and_what_they_have_written_outlive_the_process() {
+    let directory = std::env::temp_dir().join(format!("ringlane-scripts-{}", std::process::id()));
+    let path = |name: &str| directory.join(name).display().to_string();
+    let flags =
+        ["--snapshot-dir", &path("snapshots"), "--log-dir", &path("log"), "--fsync", "always"];
+    let library = "#!lua name=counting\nredis.register_function('count', function(keys, rounds)
+        for i = 2, rounds[1] do redis.call('incr', keys[1]) end return redis.call('incr', keys[1]) end)";
+    for (first, before) in [(true, 0), (false, 2001)] {
+        let server = start(&flags);
+        let client = &mut server.connect();
+        if first {
+            assert_eq!(ask(client, &["FUNCTION", "LOAD", library]), "counting");
+            assert_eq!(ask(client, &["SAVE"]), "+OK");
+        }
+        for key in ["a", "b", "c", "d"] {
+            assert_eq!(ask(client, &["FCALL", "count", "1", key, "1"]), format!(":{}", before + 1));
+            assert_eq!(
+                ask(client, &["FCALL", "count", "1", key, "2000"]),
+                format!(":{}", before + 2001)
+            );
+        }
+        server.signal("KILL");
+        server.ended();
+    }
+    std::fs::remove_dir_all(directory).expect("it is ours");
+}
