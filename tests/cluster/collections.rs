@@ -96,6 +96,23 @@ fn all_replicas_hold_the_same_and_none_is_sent_a_large_collection() {
 }
 
 #[test]
+fn a_scan_shows_each_member_whichever_node_each_step_is_sent_to() {
+    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let mut clients: Vec<_> = cluster.up().map(Node::client).collect();
+    fill(&mut clients[0], "a", 0..2000);
+    let (mut cursor, mut found) = (String::from("0"), std::collections::BTreeSet::new());
+    for step in 0..10_000 {
+        let mut told = ask(&mut clients[step % 4], &format!("SSCAN {{a}}set {cursor}"));
+        cursor = told.remove(0);
+        found.extend(told);
+        if cursor == "0" {
+            break;
+        }
+    }
+    assert_eq!((&*cursor, found.len()), ("0", 2000));
+}
+
+#[test]
 fn a_transaction_that_is_refused_leaves_large_collections_as_they_were() {
     let flags = [&THREE_COPIES[..], &["--max-item-size", "128k"]].concat();
     let Some(cluster) = Cluster::form(3, &flags) else { return };

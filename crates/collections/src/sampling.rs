@@ -15,6 +15,9 @@ use ringlane_types::glob::Pattern;
 
 /// Most elements of one step of a scan, whatever its `COUNT` is.
 const SCANNED_MAX: usize = 2048;
+/// A cursor is one of these hashes, below as much of a signature of the seed as leaves it exact in a double.
+const HASHES: u64 = 1 << 48;
+const CURSOR_SIGNATURES: u64 = 32;
 
 impl<M: Memory> Run<'_, '_, M> {
     /// SRANDMEMBER, HRANDFIELD, ZRANDMEMBER.
@@ -87,6 +90,9 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn scan(&mut self) -> Outcome {
         let cursor = std::str::from_utf8(self.argument()?).ok().and_then(|text| text.parse().ok());
         let cursor: u64 = cursor.ok_or("ERR invalid cursor")?;
+        // The cursor of a process that hashes differently means nothing here, so the scan begins again.
+        let signature = crate::sequence::hash(b"", self.context.seed) % CURSOR_SIGNATURES * HASHES;
+        let cursor = cursor.checked_sub(signature).filter(|hash| *hash < HASHES).unwrap_or(0);
         let value_type = self.collection.value_type;
         let (mut pattern, mut count, mut with_more) = (None, 10, value_type != ValueType::Set);
         while let Some(option) = self.option() {
@@ -139,6 +145,7 @@ impl<M: Memory> Run<'_, '_, M> {
                 });
             })
         };
+        let next = if next == 0 { 0 } else { next + signature };
         self.answer.list(2);
         self.answer.bytes(itoa::Buffer::new().format(next).as_bytes());
         self.answer.list(shown);

@@ -60,7 +60,7 @@ impl Coordinator {
         if self.settings.replication.replicas() > 1 {
             if task.asked.kind.may_change() {
                 self.prepare_write(task, turn.now);
-            } else {
+            } else if task.asked.kind != Kind::Scan {
                 spread = self.spreading.order(members, task.asked.point, turn.now);
                 members = &spread;
             }

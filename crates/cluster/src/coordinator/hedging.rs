@@ -67,6 +67,7 @@ impl Coordinator {
         let asked = task.asked;
         self.settings.replication.replicas() > 1
             && !asked.kind.may_change()
+            && asked.kind != super::operation::Kind::Scan
             && !matches!(asked.origin, Origin::Message(_))
     }
 
@@ -129,7 +130,9 @@ impl Coordinator {
         match &operation.phase {
             Phase::Forwarded(forwarded) => {
                 let Forwarded { to, sent_at, is_hedged, .. } = *forwarded;
-                if !is_hedged && self.is_late(to, sent_at, turn.now) {
+                // A meta get has become a write if it has found a stale item meanwhile.
+                let is_read = !operation.task.asked.kind.may_change();
+                if is_read && !is_hedged && self.is_late(to, sent_at, turn.now) {
                     self.forward_also(operation, to, turn);
                 }
                 Step::Wait

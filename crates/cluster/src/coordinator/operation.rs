@@ -45,6 +45,8 @@ pub(super) enum Kind {
     /// A meta get that changes the item only if it is stale and nobody has the lease yet. It is a
     /// read until the newest record says so, since a read can be asked again anywhere.
     LeaseRead,
+    /// A step through a collection, whose cursor means something on one replica only: the first that is there.
+    Scan,
     /// Asks how many replicas hold the record.
     Census,
     /// Replaces the record, whatever it was: a plain set.
@@ -61,6 +63,14 @@ impl Kind {
             Access::Read | Access::None => match command {
                 Command::Get(get) if get.is_plain() => Self::PlainGet,
                 Command::Call(call) if call.function == Function::Census => Self::Census,
+                Command::Call(call)
+                    if matches!(
+                        call.function,
+                        Function::SScan | Function::HScan | Function::ZScan
+                    ) =>
+                {
+                    Self::Scan
+                }
                 command if command.may_change() => Self::LeaseRead,
                 _ => Self::Read,
             },

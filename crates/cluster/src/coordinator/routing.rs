@@ -87,6 +87,10 @@ impl Coordinator {
         let (kind, consistency) = (task.asked.kind, task.asked.consistency);
         let reads = replication.reads_for(consistency);
         if !kind.may_change() {
+            let is_own = matches!(task.asked.origin, Origin::Client(_));
+            if kind == Kind::Scan && is_own && self.topology.is_first_elsewhere(members) {
+                return self.forward(operation, members, turn);
+            }
             if reads == 1 {
                 return self.begin_read(operation, members, reads, turn);
             }
