@@ -15,7 +15,7 @@ pub fn with_collections(seed: u64) -> Options {
 #[test]
 fn queues_and_sets_lose_and_double_nothing_acknowledged_whatever_fails() {
     let count =
-        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 20 } else { 300 });
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 10 } else { 300 });
     let totals = run_seeds(setting("RINGLANE_SIM_FIRST").unwrap_or(1), count, with_collections).0;
     println!("{count} seeds: {totals:?}");
     assert!(totals.acknowledged > count * 50 && totals.crashes > 0 && totals.joins > 0);

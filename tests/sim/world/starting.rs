@@ -109,6 +109,8 @@ impl World {
         }
         if self.options.collections {
             settings.transaction_bytes_max = crate::workload::TRANSACTION_BYTES_MAX;
+            // A short history, so that replicas fall behind it.
+            settings.operation_bytes_max = if self.options.lies { 128 << 10 } else { 64 << 20 };
         }
         if !self.options.keeps_hints {
             settings.hints.bytes_max = 0;

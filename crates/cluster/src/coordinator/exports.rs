@@ -77,7 +77,11 @@ impl Coordinator {
             }
             Some(record) => {
                 let record = RecordBuf::copied(&record);
-                let Some(amendments) = self.history.between(key, held, record.version()) else {
+                // Who holds nothing, or cannot use amendments, is not sent the whole life of the collection.
+                let is_amendable = held != Version::NONE;
+                let Some(amendments) =
+                    self.history.between(key, held, record.version()).filter(|_| is_amendable)
+                else {
                     return self.begin_export(asker, key, record, turn);
                 };
                 for (count, amendment) in amendments.enumerate() {
