@@ -365,4 +365,5 @@ def main():
         end_all()
 
 
-main()
+if __name__ == "__main__":
+    main()
