@@ -12,8 +12,8 @@ use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster::message::{
-    Forward, ForwardOutcome, LeaseMessage, Message, Messages, NodeMessage, OperationId,
-    ReadOutcome, TransactionMessage, WriteOutcome,
+    CollectionMessage, Forward, ForwardOutcome, LeaseMessage, Message, Messages, NodeMessage,
+    OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
 };
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
@@ -40,6 +40,7 @@ use ringlane_types::wire::Writer;
 use crate::NOW;
 use crate::choices::Choices;
 
+mod collections;
 mod leases;
 mod transactions;
 
@@ -247,6 +248,10 @@ impl Core {
                 }
                 continue;
             }
+            if CollectionMessage::is_one(message) {
+                self.operations.push(collections::ticket_of(message));
+                continue;
+            }
             if TransactionMessage::is_one(message) {
                 self.operations.push(transactions::operation_of(message));
                 continue;
@@ -333,7 +338,8 @@ impl Core {
         if choices.byte().is_multiple_of(4) {
             return Record::deleted(version);
         }
-        let live = Live { form: Form::STRING,
+        let live = Live {
+            form: Form::STRING,
             deadline: choices.deadline(self.now),
             flags: choices.byte() as u32,
             marks: choices.byte(),
@@ -346,7 +352,8 @@ impl Core {
     fn hear(&mut self, choices: &mut Choices<'_>) {
         let from = Peer { node: key_of(2 + choices.byte() % 4), core: choices.byte() as u16 % 2 };
         let mut body = Vec::new();
-        match choices.byte() % 19 {
+        match choices.byte() % 24 {
+            19.. => self.collection_message(choices, &mut body),
             16.. => self.transaction_message(choices, &mut body),
             0..=9 => self.message(choices, &mut body),
             10 => self.lease_message(choices, &mut body),
@@ -383,6 +390,7 @@ impl Core {
                     TooLarge,
                     NoMemory,
                     ClockAhead,
+                    Behind,
                 ]);
                 Message::WriteReply { operation, outcome }
             }

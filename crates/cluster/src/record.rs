@@ -341,7 +341,8 @@ mod tests {
                 let mut record = RecordBuf { version: Version(version), ..Default::default() };
                 if let Some(value) = value {
                     let deadline = Deadline::from_millis(deadline);
-                    record.live = Some(Beside { deadline, flags, marks: 0, token: None });
+                    record.live =
+                        Some(Beside { form: Form::STRING, deadline, flags, marks: 0, token: None });
                     record.value = value;
                 }
                 record

@@ -26,7 +26,8 @@ impl Core {
             let hash = KeyHash::of_key(key, &HashSecret::of_seed(SEED));
             let request =
                 Request { key: key.bytes, hash, operation: self.operation(value, choices) };
-            let role = choices.pick(&[Role::Command, Role::Required, Role::Copy, Role::Condition(None)]);
+            let role =
+                choices.pick(&[Role::Command, Role::Required, Role::Copy, Role::Condition(None)]);
             let link = Link::all().nth(usize::from(choices.byte() % 64));
             let role = link.map_or(role, Role::Link);
             TransactionStep { role, request }.write(&mut steps);

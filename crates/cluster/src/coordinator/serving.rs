@@ -6,9 +6,10 @@ use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::operation::{Asked, Ending, Kind, Origin, Step, Versioning};
 use super::{Coordinator, Effects, Turn};
+use ringlane_types::call::Function;
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Operation as Command, Request, Store};
-use ringlane_types::transaction::steps_of;
+use ringlane_types::transaction::{TransactionStep, steps_of};
 
 impl Coordinator {
     /// Another node forwards a request.
@@ -124,7 +125,14 @@ impl Coordinator {
     }
 }
 
-/// Whether a request has a meaning outside the core it was made for.
+/// Whether a request has a meaning outside the process it was made in.
 fn is_sendable(command: &Command<'_>) -> bool {
-    !matches!(command, Command::Store(Store { value: Body::Staged(_), .. }))
+    match command {
+        Command::Store(Store { value: Body::Staged(_), .. }) => false,
+        // The blocks of a copy are believed as they are.
+        Command::Call(call) if call.function == Function::CopyIn => false,
+        _ => steps_of(command).is_none_or(|steps| {
+            TransactionStep::read_all(steps).flatten().all(|it| is_sendable(&it.request.operation))
+        }),
+    }
 }
