@@ -127,8 +127,7 @@ fn answer(client: &mut BufReader<TcpStream>, items: &mut Vec<String>) {
             items.push(line);
             (0..count).for_each(|_| answer(client, items));
         }
-        // Nothing, as one of several kinds of it.
-        (Some(b'$' | b'*'), _) => items.push("nothing".into()),
+
         _ => items.push(line),
     }
 }

@@ -23,6 +23,8 @@ fn difference(command: RespCommand) -> &'static str {
     match command {
         Set => "`IFEQ` is that of Valkey 8.1 and Redis 8.4.",
         Digest => "Of Redis 8.4.",
+        HExpire | HPExpire | HExpireAt | HPExpireAt | HPersist | HTtl | HPTtl | HExpireTime
+        | HPExpireTime => "Of Redis 7.4.",
         PfAdd => "The string is that of Redis, and dense beyond 3,000 bytes.",
         PfCount => "Only reads: the count is not cached in the string.",
         GeoSearch | GeoRadius | GeoRadiusRo | GeoRadiusByMember | GeoRadiusByMemberRo => {
@@ -57,7 +59,7 @@ fn difference(command: RespCommand) -> &'static str {
         Copy | BitOp => "In a cluster as `EXEC`.",
         Dump => {
             "A form of our own, which keeps memcached's client flags. Values of 4 MiB at most: their hash \
-             is computed at once."
+             is computed at once. A collection has at most about `--max-item-size` in this form."
         }
         Restore => {
             "Takes what this server has dumped. `IDLETIME` and `FREQ` have no effect; a faulty payload is \

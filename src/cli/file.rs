@@ -97,6 +97,14 @@ mod tests {
             max-entries = 1000
             lfu-log-factor = 5
             lfu-decay-time = 1
+            list-max-listpack-size = 64
+            hash-max-listpack-entries = 64
+            hash-max-listpack-value = 64
+            set-max-intset-entries = 64
+            set-max-listpack-entries = 64
+            set-max-listpack-value = 64
+            zset-max-listpack-entries = 64
+            zset-max-listpack-value = 64
             lock-memory = true
             max-item-size = "512k"
             eviction = "none"

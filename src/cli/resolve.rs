@@ -12,7 +12,7 @@ use ringlane::config::{
 };
 use ringlane::server::host::HostFacts;
 use ringlane::server::preflight;
-use ringlane_shard::{Eviction, LfuConfig};
+use ringlane_shard::{Eviction, LfuConfig, Thresholds};
 use ringlane_types::key::Database;
 
 use super::settings::{Settings, take_given};
@@ -51,6 +51,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         memory_bytes_max: memory_max(&settings, host, memory_bytes)?,
         items_max: settings.max_entries.map(|count| count.0),
         lfu: lfu(&settings),
+        thresholds: thresholds(&settings),
         lock_memory: settings.lock_memory.unwrap_or(false),
         item_bytes_max,
         eviction: eviction(&settings)?,
@@ -133,6 +134,20 @@ fn memory_max(settings: &Settings, host: &HostFacts, bytes: u64) -> Result<Optio
             let most = bytes.saturating_mul(MEMORY_GROWTH).min(host.memory_bytes >> 20 << 20);
             Ok(Some(most).filter(|&most| most > bytes))
         }
+    }
+}
+
+fn thresholds(settings: &Settings) -> Thresholds {
+    let usual = Thresholds::default();
+    Thresholds {
+        list_size: settings.list_max_listpack_size.unwrap_or(usual.list_size),
+        hash_entries: settings.hash_max_listpack_entries.unwrap_or(usual.hash_entries),
+        hash_value: settings.hash_max_listpack_value.unwrap_or(usual.hash_value),
+        intset_entries: settings.set_max_intset_entries.unwrap_or(usual.intset_entries),
+        set_entries: settings.set_max_listpack_entries.unwrap_or(usual.set_entries),
+        set_value: settings.set_max_listpack_value.unwrap_or(usual.set_value),
+        zset_entries: settings.zset_max_listpack_entries.unwrap_or(usual.zset_entries),
+        zset_value: settings.zset_max_listpack_value.unwrap_or(usual.zset_value),
     }
 }
 

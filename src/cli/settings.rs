@@ -228,6 +228,30 @@ pub struct Settings {
     /// For lfu: about how long until an item loses a level; 0 for never [default: 2]
     #[arg(long, value_name = "MINUTES", help_heading = ITEMS)]
     pub lfu_decay_time: Option<u32>,
+    /// Most elements of a list that is packed into its item; negative for as many as fit [default: -2]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, help_heading = ITEMS)]
+    pub list_max_listpack_size: Option<i32>,
+    /// Most fields of a packed hash [default: 512]
+    #[arg(long, value_name = "NUMBER", help_heading = ITEMS)]
+    pub hash_max_listpack_entries: Option<u32>,
+    /// Longest field or value of a packed hash, in bytes [default: 1024]
+    #[arg(long, value_name = "NUMBER", help_heading = ITEMS)]
+    pub hash_max_listpack_value: Option<u32>,
+    /// Most members of a packed set of integers [default: 512]
+    #[arg(long, value_name = "NUMBER", help_heading = ITEMS)]
+    pub set_max_intset_entries: Option<u32>,
+    /// Most members of another packed set [default: 128]
+    #[arg(long, value_name = "NUMBER", help_heading = ITEMS)]
+    pub set_max_listpack_entries: Option<u32>,
+    /// Longest member of a packed set, in bytes [default: 1024]
+    #[arg(long, value_name = "NUMBER", help_heading = ITEMS)]
+    pub set_max_listpack_value: Option<u32>,
+    /// Most members of a packed sorted set [default: 128]
+    #[arg(long, value_name = "NUMBER", help_heading = ITEMS)]
+    pub zset_max_listpack_entries: Option<u32>,
+    /// Longest member of a packed sorted set, in bytes [default: 1024]
+    #[arg(long, value_name = "NUMBER", help_heading = ITEMS)]
+    pub zset_max_listpack_value: Option<u32>,
     /// Return an error when memory is full; same as --eviction none
     #[arg(short = 'M', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL", hide_possible_values = true, help_heading = ITEMS)]
     pub disable_evictions: Option<bool>,

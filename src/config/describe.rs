@@ -54,6 +54,7 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     line("memory locked", if config.lock_memory { "yes" } else { "no" }.into());
     line("max item size", Size(config.item_bytes_max as u64).to_string());
     line("eviction", config.eviction.name().into());
+    line("packed", super::thresholds::described(&config.thresholds));
     line("lfu", lfu(config.lfu));
     line("databases", config.limits().databases.to_string());
     let pinned = config.pinned_databases.to_string();

@@ -17,6 +17,7 @@ pub mod describe;
 mod journal;
 pub mod listener;
 pub mod live;
+mod logging;
 mod memory;
 pub mod node_address;
 pub mod notifications;
@@ -24,6 +25,7 @@ mod scripts;
 pub mod size;
 mod slow_log;
 mod snapshots;
+pub mod thresholds;
 pub mod tls;
 pub mod values;
 mod warm;
@@ -32,9 +34,10 @@ pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
 pub use journal::{Fsync, JournalConfig};
 pub use listener::{ListenerKind, ListenerReach, TransportKind};
+pub use logging::{LogFormat, LogLevel};
 use notifications::Notifications;
 use ringlane_protocol::Limits;
-use ringlane_shard::{Eviction, LfuConfig, ShardConfig};
+use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
@@ -123,6 +126,8 @@ pub struct Config {
     pub eviction: Eviction,
     /// How `lfu` counts uses.
     pub lfu: LfuConfig,
+    /// Up to which size collections stay packed.
+    pub thresholds: Thresholds,
     /// Number of databases that clients can select, 1 to 16.
     pub databases: u8,
     /// Those that are kept whole on one core and one preference list. Never the first.
@@ -316,6 +321,7 @@ impl Default for Config {
             item_bytes_max: Limits::default().item_bytes_max,
             eviction: Eviction::default(),
             lfu: LfuConfig::default(),
+            thresholds: Thresholds::default(),
             databases: Database::COUNT_MAX as u8,
             pinned_databases: Databases::NONE,
             scripts: ScriptConfig::default(),
@@ -547,51 +553,6 @@ impl std::error::Error for ConfigError {}
 
 fn require(holds: bool, sentence: impl FnOnce() -> String) -> Result<(), ConfigError> {
     if holds { Ok(()) } else { Err(ConfigError(sentence())) }
-}
-
-/// The form of the log's lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogFormat {
-    /// For people.
-    #[default]
-    Text,
-    /// An object with `time`, `level` and `message`.
-    Json,
-}
-
-/// Log level, from nothing to everything.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LogLevel {
-    /// Nothing.
-    Off,
-    /// Failures of the server.
-    Error,
-    /// Conditions an operator should look at.
-    Warn,
-    /// Start, stop and rare events.
-    #[default]
-    Info,
-    /// Connections opened and closed.
-    Debug,
-    /// Single requests.
-    Trace,
-}
-
-impl LogLevel {
-    /// Every level with its name, in order.
-    pub const NAMES: [(&str, LogLevel); 6] = [
-        ("off", LogLevel::Off),
-        ("error", LogLevel::Error),
-        ("warn", LogLevel::Warn),
-        ("info", LogLevel::Info),
-        ("debug", LogLevel::Debug),
-        ("trace", LogLevel::Trace),
-    ];
-
-    /// Its name.
-    pub fn name(self) -> &'static str {
-        Self::NAMES[self as usize].0
-    }
 }
 
 #[cfg(test)]

@@ -243,7 +243,8 @@ impl Worker {
     fn maintain(&mut self, event_count: u32) -> bool {
         let shard = &mut self.core.engine.shard;
         let most = if shard.is_lowering() { LOWERING_PER_TURN + event_count } else { u32::MAX };
-        shard.maintain(self.core.now, MAINTENANCE_PER_TURN.min(most))
+        let has_more = shard.maintain(self.core.now, MAINTENANCE_PER_TURN.min(most));
+        self.core.engine.sweep_fields(self.core.now) || has_more
     }
 
     /// Takes the answers of other cores and performs their requests. False if there were none.

@@ -245,3 +245,34 @@ fn the_only_copy_of_a_collection_moves_to_a_node_that_joins_and_back() {
     assert!(cluster.nodes[1].leave().0.success());
     assert!(all(&mut client) == expected);
 }
+
+#[test]
+fn fields_expire_on_all_replicas() {
+    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut clients: Vec<_> = cluster.up().map(Node::client).collect();
+    for (name, count) in [("small", 20), ("large", 1500)] {
+        fill(&mut clients[0], name, 0..count);
+        let hash = format!("{{{name}}}hash");
+        for (command, answer) in [
+            (format!("HEXPIREAT {hash} 4000000000 FIELDS 2 1 2"), ":1"),
+            (format!("HPERSIST {hash} FIELDS 1 2"), ":1"),
+            (format!("HPEXPIRE {hash} 1 FIELDS 2 3 4"), ":1"),
+        ] {
+            assert_eq!(ask(&mut clients[1], &command).last().expect("an answer"), answer);
+        }
+        wait_for("its end", || ask(&mut clients[2], &format!("HEXISTS {hash} 3")) == [":0"]);
+        wait_for("a new field", || ask(&mut clients[2], &format!("HSETNX {hash} 3 new")) == [":1"]);
+        let fields = Vec::from_iter((0..count).map(|it| it.to_string())).join(" ");
+        let mut readers: Vec<_> = cluster.up().map(Node::client).collect();
+        for reader in &mut readers {
+            ask(reader, "READONLY");
+            let asked = format!("HEXPIRETIME {hash} FIELDS 4 1 2 3 4");
+            let expected = [":4000000000", ":-1", ":-1", ":-2"].map(String::from);
+            wait_for("a copy", || ask(reader, &asked).ends_with(&expected));
+        }
+        ask(&mut clients[0], &format!("HPEXPIRE {hash} 1 FIELDS {count} {fields}"));
+        for reader in &mut readers {
+            wait_for("a sweep", || ask(reader, &format!("EXISTS {hash}")) == [":0"]);
+        }
+    }
+}

@@ -71,6 +71,15 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         IncrEx => &[(FLOOD, "INCREX counter EX 10"), (LONG, "INCREX {key} EX 10")],
         PfAdd => &[(FLOOD, "PFADD new x"), (FEW, "PFADD new {members}")],
         PfCount => &[(1, "PFADD log {members}"), (FLOOD, "PFCOUNT log")],
+        HExpire => &[(FLOOD, "HEXPIRE hash 100 FIELDS 1 7777")],
+        HPExpire => &[(FEW, "HPEXPIRE hash 1 FIELDS 8000 {numbers}")],
+        HExpireAt => &[(1, "HEXPIREAT hash 1 FIELDS 8000 {numbers}")],
+        HPExpireAt => &[(FEW, "HPEXPIREAT hash 9000000000000 FIELDS 8000 {numbers}")],
+        HPersist => &[(FEW, "HPERSIST hash FIELDS 8000 {numbers}")],
+        HTtl => &[(FEW, "HTTL hash FIELDS 8000 {numbers}")],
+        HPTtl => &[(FLOOD, "HPTTL hash FIELDS 1 7777")],
+        HExpireTime => &[(FEW, "HEXPIRETIME hash FIELDS 8000 {numbers}")],
+        HPExpireTime => &[(FLOOD, "HPEXPIRETIME hash FIELDS 1 7777")],
         GeoAdd => &[(FLOOD, "GEOADD ranking 13.3 38.1 member:7")],
         GeoPos => &[(FEW, "GEOPOS ranking {members}")],
         GeoHash => &[(FEW, "GEOHASH ranking {members}")],
@@ -292,6 +301,7 @@ fn words(word: &str) -> Vec<Vec<u8>> {
         "{pairs}" => numbered(100_000, "key:"),
         "{keys}" => (0..30).map(|n| format!("{n:060000}").into()).collect(),
         "{members}" => numbered(8000, "member:"),
+        "{numbers}" => numbered(8000, ""),
         "{numbered}" => (0..8000)
             .flat_map(|n| [format!("{n}"), format!("member:{n}")])
             .map(Into::into)

@@ -9,7 +9,7 @@
 use crate::memory::BlockId;
 
 /// Blocks of a group before it is divided.
-const GROUP_MAX: usize = 512;
+const GROUP_MAX: usize = 256;
 
 /// A block with some elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +86,10 @@ impl Blocks {
     /// The block with element number `index`, and how many of its elements are before that. The end belongs to
     /// the last block.
     pub(crate) fn at_index(&self, index: usize) -> (Place, usize) {
+        let last = self.last();
+        if let Some(within) = index.checked_sub(self.count - self.get(last).count as usize) {
+            return (last, within);
+        }
         let (mut group, mut left) = (0, index);
         while left >= self.groups[group].count && group + 1 < self.groups.len() {
             left -= self.groups[group].count;

@@ -1,13 +1,12 @@
 //! Commands on places, which are the members of a sorted set.
 
-use crate::layout::score;
+use crate::layout::{member, score};
 use crate::limits::LONG_ANSWER;
 use crate::memory::Memory;
 use crate::progress::PAUSED;
 use crate::ranges::Bound;
 use crate::run::{Outcome, Run, SYNTAX};
 use crate::scores::written;
-use crate::sorted_sets::member;
 use grid::{Area, Point};
 use query::{Centre, Query, point, unit};
 use ringlane_types::call::Function;

@@ -1,35 +1,101 @@
 //! Commands on hashes.
 
-use crate::layout::{string, text};
-use crate::memory::Memory;
-use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, answer_text};
+use crate::layout::{deadline, is_live, push_string, push_value, text, value};
+use crate::long_answer::Shown;
+use crate::memory::{Memory, NoMemory};
+use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run};
 use ringlane_functions::sum_of_decimals;
+use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
-/// The value of a field.
-pub(crate) fn value(element: &[u8]) -> &[u8] {
-    text(&element[string(element).1..])
-}
-
 impl<M: Memory> Run<'_, '_, M> {
-    /// The value of a field, if it has one.
-    fn value_of(&self, field: &[u8]) -> Option<&[u8]> {
+    /// The element of a field, unless that is missing or has expired.
+    pub(crate) fn live_field(&self, field: &[u8]) -> Option<&[u8]> {
         let hash = &self.collection.elements;
         let found = hash.find(field, self.context.seed, self.memory)?;
-        Some(value(hash.get(&found, self.memory)))
+        Some(hash.get(&found, self.memory)).filter(|element| is_live(element, self.now))
     }
 
-    /// Stores a field. Returns whether it is new.
-    fn put_field(&mut self, field: &[u8], new: &[u8]) -> Result<bool, Refusal> {
-        self.prepare(&[field, new])?;
-        let (hash, seed) = (&mut self.collection.elements, self.context.seed);
+    /// Stores a field that expires at `until`, or never. Returns whether it is new.
+    pub(crate) fn put_field(
+        &mut self,
+        field: &[u8],
+        new: &[u8],
+        until: Option<u64>,
+    ) -> Result<bool, Refusal> {
+        self.check(field).and(self.check(new))?;
+        self.element.clear();
+        push_string(&mut self.element, field);
+        push_value(&mut self.element, new, until);
+        let (hash, seed) = (&self.collection.elements, self.context.seed);
         let found = hash.find(field, seed, self.memory);
-        match &found {
-            Some(found) => hash.replace(found, &self.element, seed, self.memory)?,
-            None => hash.insert_hashed(&self.element, seed, self.memory)?,
+        let old = found.as_ref().map(|found| hash.get(found, self.memory));
+        let is_new = !old.is_some_and(|old| is_live(old, self.now));
+        let before = old.and_then(deadline);
+        if hash.is_packed() {
+            let more = self.element.len().saturating_sub(old.map_or(0, <[u8]>::len));
+            let (count, longest) =
+                (hash.count() + usize::from(old.is_none()), field.len().max(new.len()));
+            if !hash.stays_packed(more)
+                || !self.context.thresholds.allow(ValueType::Hash, count, longest)
+            {
+                // Elements keep their positions.
+                self.spread_hash()?;
+            }
         }
+        let relists = until != before && !self.collection.is_packed();
+        let listed = |deadline: Option<u64>| Some((field, deadline.filter(|_| relists)?));
+        if let Some(timed) = listed(until) {
+            self.collection.list_deadline(timed, self.memory)?;
+        }
+        let hash = &mut self.collection.elements;
+        let outcome = match &found {
+            Some(found) => hash.replace(found, &self.element, seed, self.memory),
+            None => hash.insert_hashed(&self.element, seed, self.memory),
+        };
+        hash.is_timed |= until.is_some();
+        if let Some(timed) = listed(if outcome.is_ok() { before } else { until }) {
+            self.collection.unlist_deadline(timed, self.memory);
+        }
+        outcome?;
         self.has_changed = true;
-        Ok(found.is_none())
+        Ok(is_new)
+    }
+
+    /// Moves a packed hash into blocks, and lists its fields by their deadlines.
+    fn spread_hash(&mut self) -> Result<(), NoMemory> {
+        let (hash, memory) = (&mut *self.collection, &mut *self.memory);
+        let timed = |element| Some((deadline(element)?, text(element).to_vec()));
+        let timed: Vec<_> = hash.elements.packed_elements().filter_map(timed).collect();
+        (timed.iter().try_for_each(|(at, field)| hash.list_deadline((field, *at), memory)))
+            .and_then(|()| hash.elements.spread(memory))
+            .inspect_err(|_| hash.scores.clear(memory))
+    }
+
+    /// Removes a field. Returns whether there was one that had not expired.
+    pub(crate) fn remove_field(&mut self, field: &[u8]) -> bool {
+        let hash = &self.collection.elements;
+        let Some(found) = hash.find(field, self.context.seed, self.memory) else { return false };
+        let element = hash.get(&found, self.memory);
+        let was_live = is_live(element, self.now);
+        if let Some(deadline) = deadline(element).filter(|_| !hash.is_packed()) {
+            self.collection.unlist_deadline((field, deadline), self.memory);
+        }
+        self.collection.elements.remove(&found, self.memory);
+        self.has_changed = true;
+        was_live
+    }
+
+    /// HDEL.
+    pub(crate) fn remove_fields(&mut self) -> Outcome {
+        let removed = self.for_arguments(|run| {
+            let field = run.argument()?;
+            // Whether anything changes must not depend on sweeps.
+            let is_hidden = run.collection.is_timed() && run.live_field(field).is_none();
+            Ok(!is_hidden && run.remove_field(field))
+        })?;
+        self.answer.integer(removed);
+        Ok(())
     }
 
     /// HSET, HMSET.
@@ -43,7 +109,7 @@ impl<M: Memory> Run<'_, '_, M> {
         self.check_arguments()?;
         let added = self.for_arguments(|run| {
             let (field, value) = (run.argument()?, run.argument()?);
-            run.put_field(field, value)
+            run.put_field(field, value, None)
         })?;
         if says_only_ok {
             self.answer.word("OK");
@@ -56,7 +122,7 @@ impl<M: Memory> Run<'_, '_, M> {
     /// HSETNX.
     pub(crate) fn set_new_field(&mut self) -> Outcome {
         let (field, value) = (self.argument()?, self.argument()?);
-        let is_new = self.value_of(field).is_none() && self.put_field(field, value)?;
+        let is_new = self.live_field(field).is_none() && self.put_field(field, value, None)?;
         self.answer.integer(is_new.into());
         Ok(())
     }
@@ -65,49 +131,55 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn field(&mut self) -> Outcome {
         let field = self.argument()?;
         let hash = &self.collection.elements;
-        match hash.find(field, self.context.seed, self.memory) {
-            Some(found) => self.answer.bytes(value(hash.get(&found, self.memory))),
-            None => self.answer.null(),
+        let found = hash.find(field, self.context.seed, self.memory);
+        match found.map(|found| hash.get(&found, self.memory)) {
+            Some(element) if is_live(element, self.now) => self.answer.bytes(value(element)),
+            _ => self.answer.null(),
         }
         Ok(())
     }
 
+    /// HEXISTS.
+    pub(crate) fn has_field(&mut self) -> Outcome {
+        let field = self.argument()?;
+        let is_there = self.live_field(field).is_some();
+        self.answer.integer(is_there.into());
+        Ok(())
+    }
+
     /// HGETALL, HKEYS, HVALS.
-    pub(crate) fn whole_hash(&mut self, with_names: bool, with_values: bool) -> Outcome {
-        let count = self.collection.count();
-        if with_names && with_values {
+    pub(crate) fn whole_hash(&mut self, name: bool, value: bool) -> Outcome {
+        let count = self.collection.live_count(self.now, self.memory);
+        if name && value {
             self.answer.map(count);
         } else {
             self.answer.list(count);
         }
-        self.show_range(0..count, false, |answer, element| {
-            if with_names {
-                answer_text(answer, element);
-            }
-            if with_values {
-                answer.bytes(value(element));
-            }
-        })
+        let shown = Shown::Field { name, value, now: self.now };
+        self.list_elements(0..self.collection.count(), false, shown)
     }
 
     /// HSTRLEN.
     pub(crate) fn field_bytes(&mut self) -> Outcome {
         let field = self.argument()?;
-        let bytes = self.value_of(field).map_or(0, <[u8]>::len);
+        let bytes = self.live_field(field).map_or(0, |element| value(element).len());
         self.answer.integer(bytes as i64);
         Ok(())
+    }
+
+    /// The value of a field that is added to, and its deadline, which stays.
+    fn summand(&self, field: &[u8]) -> (&[u8], Option<u64>) {
+        self.live_field(field).map_or((b"0", None), |element| (value(element), deadline(element)))
     }
 
     /// HINCRBY.
     pub(crate) fn add_to_field(&mut self) -> Outcome {
         let (field, number) = (self.argument()?, self.argument()?);
         let number = integer(number).ok_or(NOT_AN_INTEGER)?;
-        let present = match self.value_of(field) {
-            Some(text) => integer(text).ok_or("ERR hash value is not an integer")?,
-            None => 0,
-        };
+        let (present, deadline) = self.summand(field);
+        let present = integer(present).ok_or("ERR hash value is not an integer")?;
         let sum = present.checked_add(number).ok_or("ERR increment or decrement would overflow")?;
-        self.put_field(field, itoa::Buffer::new().format(sum).as_bytes())?;
+        self.put_field(field, itoa::Buffer::new().format(sum).as_bytes(), deadline)?;
         self.answer.integer(sum);
         Ok(())
     }
@@ -115,11 +187,12 @@ impl<M: Memory> Run<'_, '_, M> {
     /// HINCRBYFLOAT.
     pub(crate) fn add_decimal_to_field(&mut self) -> Outcome {
         let (field, number) = (self.argument()?, self.argument()?);
-        sum_of_decimals(b"0", number).ok_or("ERR value is not a valid float")?;
-        let present = self.value_of(field).unwrap_or(b"0");
+        (sum_of_decimals(b"0", number).ok_or("ERR value is not a valid float")?)
+            .ok_or("ERR value is NaN or Infinity")?;
+        let (present, deadline) = self.summand(field);
         let sum = sum_of_decimals(present, number).ok_or("ERR hash value is not a float")?;
         let sum = sum.ok_or("ERR increment would produce NaN or Infinity")?;
-        self.put_field(field, sum.as_bytes())?;
+        self.put_field(field, sum.as_bytes(), deadline)?;
         self.answer.bytes(sum.as_bytes());
         Ok(())
     }

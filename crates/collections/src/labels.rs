@@ -43,8 +43,7 @@ impl Sequence {
         let Block { id, count, bytes, order } = *self.blocks().get(place);
         let before = || self.blocks().previous(place).map(|it| self.blocks().get(it).id);
         let place = if self.layout().is_hashed() { order } else { BlockLabel::behind(before()) };
-        let is_scores = self.layout() == Layout::Scored;
-        memory.label(id, BlockLabel { place, count, bytes, is_scores });
+        memory.label(id, BlockLabel { place, count, bytes, is_scores: self.is_index });
     }
 
     /// Takes its blocks, which come in any order.
@@ -84,13 +83,19 @@ impl Collection {
         let mut collection = Self::new(value_type);
         collection.elements.assemble(elements, &read)?;
         collection.scores.assemble(scores, &read)?;
-        let named = if value_type == ValueType::SortedSet { collection.count() } else { 0 };
-        (collection.count() > 0 && collection.scores.count() == named).then_some(collection)
+        let indexed = match value_type {
+            ValueType::SortedSet => collection.count()..=collection.count(),
+            ValueType::Hash => 0..=collection.count(),
+            _ => 0..=0,
+        };
+        (collection.count() > 0 && indexed.contains(&collection.scores.count()))
+            .then_some(collection)
     }
 
     /// The block whose label names `block` as the one before it.
     pub fn block_behind(&self, block: BlockId) -> Option<BlockId> {
-        let linked = Some(&self.elements).filter(|it| !it.layout().is_hashed())?;
+        let linked =
+            [&self.elements, &self.scores].into_iter().find(|it| !it.layout().is_hashed())?;
         linked.blocks().iter().map(|it| it.id).skip_while(|id| *id != block).nth(1)
     }
 }

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use ringlane_types::time::Instant;
+
 /// What an element is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
@@ -15,12 +17,22 @@ pub(crate) enum Layout {
     Ranked,
     /// A string and its score, among those with a similar hash.
     Scored,
+    /// A whole number of this many bytes, in order; only while they are packed.
+    Integer(u8),
 }
 
 /// The first byte of a string of any length up to 64 KiB.
 const LONG: u8 = 0xfe;
-/// The first byte of a longer one.
+/// The first byte of a longer one. Three bytes of length follow, and one that says whether it is [`TIMED`].
 const LONGEST: u8 = 0xff;
+/// The string is the value of a field, and begins with its deadline.
+const TIMED: u8 = 1;
+/// Bytes of a deadline.
+pub(crate) const DEADLINE_BYTES: usize = 6;
+/// Longest packed form.
+pub(crate) const PACKED_BYTES_MAX: usize = 2000;
+/// The number of elements and their [`PackedForm`], before them.
+pub(crate) const COUNT_BYTES: usize = 2;
 /// Bytes of a score.
 pub(crate) const SCORE_BYTES: usize = 8;
 
@@ -45,7 +57,16 @@ impl Layout {
             }
             Self::Ranked => SCORE_BYTES + string(&bytes[SCORE_BYTES..]).1,
             Self::Scored => string(bytes).1 + SCORE_BYTES,
+            Self::Integer(width) => width.into(),
         }
+    }
+
+    /// The elements that make up `bytes`.
+    pub(crate) fn elements(self, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+        std::iter::from_fn(move || {
+            let length = (!bytes.is_empty()).then(|| self.element_bytes(bytes))?;
+            bytes.split_off(..length)
+        })
     }
 
     /// What places a block that begins with `bytes`, unless that is a hash.
@@ -60,7 +81,7 @@ pub(crate) fn string(bytes: &[u8]) -> (usize, usize) {
     let long = |digits: &[u8]| digits.iter().rev().fold(0, |sum, byte| sum << 8 | *byte as usize);
     match bytes[0] {
         LONG => (3, 3 + long(&bytes[1..3])),
-        LONGEST => (5, 5 + long(&bytes[1..5])),
+        LONGEST => (5, 5 + long(&bytes[1..4])),
         length => (1, 1 + length as usize),
     }
 }
@@ -70,6 +91,68 @@ pub(crate) fn string(bytes: &[u8]) -> (usize, usize) {
 pub(crate) fn text(bytes: &[u8]) -> &[u8] {
     let (start, end) = string(bytes);
     &bytes[start..end]
+}
+
+/// The value of a field.
+#[inline]
+pub(crate) fn value(element: &[u8]) -> &[u8] {
+    let rest = &element[string(element).1..];
+    &text(rest)[if is_timed(rest) { DEADLINE_BYTES } else { 0 }..]
+}
+
+/// When a field expires, in milliseconds since 1970.
+#[inline]
+pub(crate) fn deadline(element: &[u8]) -> Option<u64> {
+    let rest = &element[string(element).1..];
+    is_timed(rest).then(|| read_deadline(text(rest).first_chunk().expect("it is timed")))
+}
+
+/// Whether a field has not expired.
+#[inline]
+pub(crate) fn is_live(element: &[u8], now: Instant) -> bool {
+    deadline(element).is_none_or(|deadline| deadline > now.as_millis())
+}
+
+/// The member of an element in order.
+pub(crate) fn member(element: &[u8]) -> &[u8] {
+    text(&element[SCORE_BYTES..])
+}
+
+/// Whether the value with which `bytes` begin has a deadline.
+#[inline]
+pub(crate) fn is_timed(bytes: &[u8]) -> bool {
+    bytes[0] == LONGEST && bytes[4] == TIMED
+}
+
+pub(crate) fn read_deadline(&[a, b, c, d, e, f]: &[u8; DEADLINE_BYTES]) -> u64 {
+    u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+}
+
+/// Adds the value of a field.
+#[inline]
+pub(crate) fn push_value(to: &mut Vec<u8>, value: &[u8], deadline: Option<u64>) {
+    let Some(deadline) = deadline else { return push_string(to, value) };
+    let [a, b, c, _] = ((DEADLINE_BYTES + value.len()) as u32).to_le_bytes();
+    to.extend_from_slice(&[LONGEST, a, b, c, TIMED]);
+    to.extend_from_slice(&deadline.to_le_bytes()[..DEADLINE_BYTES]);
+    to.extend_from_slice(value);
+}
+
+/// Adds an element of a ranking.
+pub(crate) fn push_ranked(to: &mut Vec<u8>, score: f64, name: &[u8]) {
+    to.extend_from_slice(&score.to_le_bytes());
+    push_string(to, name);
+}
+
+/// Whether two strings are equal. Names mostly begin alike, so their last bytes are compared first, without a call.
+#[inline]
+pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len()
+        && match (one.last_chunk::<4>(), other.last_chunk::<4>()) {
+            (Some(last), Some(other_last)) => last == other_last,
+            _ => one.last() == other.last(),
+        }
+        && one == other
 }
 
 /// Adds the element of a list.

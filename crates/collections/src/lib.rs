@@ -9,18 +9,22 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
-use ringlane_types::ValueType;
 use ringlane_types::call::{Call, Function};
 use ringlane_types::data::DataWriter;
+use ringlane_types::time::Instant;
+use ringlane_types::{PackedForm, ValueType};
 
 mod blocks;
 mod copying;
+mod deadlines;
+mod even;
 mod geo;
 mod hashes;
 mod labels;
 mod layout;
 mod limits;
 mod lists;
+mod long_answer;
 mod memory;
 mod options;
 mod progress;
@@ -39,16 +43,23 @@ mod streams;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod thresholds;
 
+pub use deadlines::{push_timed_call, timed_call};
+use even::Even;
 use layout::Layout;
 pub use layout::score_order;
+pub use long_answer::LongAnswer;
 pub use memory::{BlockId, BlockLabel, Memory};
 pub use options::positions;
 use progress::PAUSED;
 pub use progress::{Pace, SliceProgress};
 use run::Run;
+pub use run::fault_of_count;
 pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
+pub use showing::adding_function;
+pub use thresholds::Thresholds;
 
 /// A collection, on its own or with its blocks.
 #[derive(Clone, Debug)]
@@ -56,10 +67,15 @@ pub struct Collection {
     value_type: ValueType,
     /// Its elements; those of a sorted set in their order.
     elements: Sequence,
-    /// The members of a large sorted set with their scores, to be found by name.
+    /// The members of a large sorted set with their scores, to be found by name; or the fields of a large hash that
+    /// expire, in the order of their deadlines.
     scores: Sequence,
     /// An element on its way into it.
     element: Vec<u8>,
+    /// Its packed form, if that is [even](PackedForm::Even).
+    even: Vec<u8>,
+    /// Fields that had expired by then may have been removed from its blocks.
+    swept: Instant,
 }
 
 /// What a command may use besides the collection.
@@ -75,6 +91,14 @@ pub struct CollectionContext {
     pub answer_bytes_max: usize,
     /// How much of the command is done now.
     pub pace: Pace,
+    /// Commands never get slices, so those that would take long are refused.
+    pub is_bounded: bool,
+    /// A long answer may be left to [`SliceProgress::rest`].
+    pub sends_parts: bool,
+    /// When the command takes place, in all its slices; see [`timed_call`].
+    pub now: Instant,
+    /// What stays packed.
+    pub thresholds: Thresholds,
 }
 
 impl CollectionContext {
@@ -87,7 +111,10 @@ impl Collection {
     /// One without elements.
     pub fn new(value_type: ValueType) -> Self {
         let elements = Sequence::new(layout_of(value_type));
-        Self { value_type, elements, scores: Sequence::new(Layout::Scored), element: Vec::new() }
+        let mut scores = Sequence::new(index_layout_of(value_type));
+        scores.is_index = true;
+        let (element, even, swept) = Default::default();
+        Self { value_type, elements, scores, element, even, swept }
     }
 
     /// Becomes the collection with this packed form; an empty string stands for none yet.
@@ -95,19 +122,30 @@ impl Collection {
     /// # Panics
     /// If this one has blocks.
     pub fn load(&mut self, value_type: ValueType, packed: &[u8]) {
-        self.value_type = value_type;
+        if std::mem::replace(&mut self.value_type, value_type) != value_type {
+            self.scores.load(index_layout_of(value_type), &[0, 0]);
+        }
+        self.swept = Instant::default();
         let packed = if packed.is_empty() { &[0, 0] } else { packed };
         self.elements.load(layout_of(value_type), packed);
     }
 
     /// Its packed form. `None` of one that has blocks.
     pub fn packed(&mut self) -> Option<&[u8]> {
-        self.elements.packed()
+        let plain = self.elements.packed()?;
+        let is_even = Even::compact(layout_of(self.value_type), plain, &mut self.even);
+        Some(if is_even { &self.even } else { plain })
     }
 
-    /// Number of the elements of the packed form with which `packed` begins.
+    /// Number of the elements of a packed form.
     pub fn packed_count(packed: &[u8]) -> usize {
-        u16::from_le_bytes([packed[0], packed[1]]).into()
+        let told = || PackedForm::of(packed).map_or(0, |(_, count)| count);
+        Even::of(packed).map_or_else(told, |even| even.count(packed))
+    }
+
+    /// Whether a command at `time` would find all fields that had not expired then.
+    pub fn is_whole_at(&self, time: Instant) -> bool {
+        self.swept <= time
     }
 
     /// Whether it has no blocks.
@@ -152,6 +190,10 @@ impl Collection {
         let block = self.elements.blocks_mut().pop().or_else(|| self.scores.blocks_mut().pop());
         block.map(|block| block.id)
     }
+}
+
+fn index_layout_of(value_type: ValueType) -> Layout {
+    if value_type == ValueType::Hash { Layout::Ranked } else { Layout::Scored }
 }
 
 fn layout_of(value_type: ValueType) -> Layout {
@@ -202,6 +244,7 @@ impl<M: Memory> Run<'_, '_, M> {
     fn perform(&mut self, function: Function) -> run::Outcome {
         use Function::*;
         match function {
+            Dump => self.dump(),
             LPush => self.push(true, false),
             RPush | XLoad => self.push(false, false),
             LPushX => self.push(true, true),
@@ -216,20 +259,8 @@ impl<M: Memory> Run<'_, '_, M> {
             LRem => self.remove_equal(),
             LTrim => self.trim(),
             LPos => self.positions(),
-            HSet => self.set_fields(false),
-            HMSet => self.set_fields(true),
-            HSetNx => self.set_new_field(),
-            HGet => self.field(),
-            HMGet => self.list_each(Self::field),
-            HGetAll => self.whole_hash(true, true),
-            HKeys => self.whole_hash(true, false),
-            HVals => self.whole_hash(false, true),
-            HExists | SIsMember => self.has_member(),
-            HStrLen => self.field_bytes(),
-            HDel | SRem => self.remove_members(),
-            HIncrBy => self.add_to_field(),
-            HIncrByFloat => self.add_decimal_to_field(),
-            HRandField => self.sample(),
+            SIsMember => self.has_member(),
+            SRem => self.remove_members(),
             HScan | SScan | ZScan => self.scan(),
             SAdd => self.add_members(),
             SMIsMember => self.list_each(Self::has_member),
@@ -264,6 +295,34 @@ impl<M: Memory> Run<'_, '_, M> {
             XLen => self.count_entries(),
             XRange | XRevRange => self.entry_range(function == XRevRange),
             XLastId => self.show_last_id(),
+            _ => self.perform_on_hash(function),
+        }
+    }
+
+    fn perform_on_hash(&mut self, function: Function) -> run::Outcome {
+        use Function::*;
+        match function {
+            HSet => self.set_fields(false),
+            HMSet => self.set_fields(true),
+            HSetNx => self.set_new_field(),
+            HGet => self.field(),
+            HMGet => self.list_each(Self::field),
+            HGetAll => self.whole_hash(true, true),
+            HKeys => self.whole_hash(true, false),
+            HVals => self.whole_hash(false, true),
+            HExists => self.has_field(),
+            HStrLen => self.field_bytes(),
+            HDel => self.remove_fields(),
+            HIncrBy => self.add_to_field(),
+            HIncrByFloat => self.add_decimal_to_field(),
+            HRandField => self.sample(),
+            HExpire | HPExpire | HExpireAt | HPExpireAt => self.expire_fields(function),
+            HTtl | HPTtl | HExpireTime | HPExpireTime => self.field_deadlines(function),
+            HPersist => self.persist_fields(),
+            HSweep => self.sweep(),
+            HLoad => self.load_fields(),
+            // A sound one has been unwrapped by `timed_call`.
+            HAt => Err(run::SYNTAX),
             _ => unreachable!("{function:?} works on no collection"),
         }
     }

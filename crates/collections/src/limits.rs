@@ -1,4 +1,4 @@
-//! How much one command may do: it holds its key meanwhile, and its answer is made as a whole.
+//! How much one command may do where it has no slices, or its answer is made as a whole.
 //!
 //! All limits follow from the longest item, for which the memory of connections is accounted. A command that
 //! would exceed one is refused before it changes anything.
@@ -19,14 +19,19 @@ impl CollectionContext {
         8 * self.answer_bytes_max.max(1 << 20)
     }
 
-    /// Refuses to look up or remove this many elements, or blocks, one by one.
+    /// Refuses to remove this many elements, or blocks, without slices.
+    pub(crate) fn check_removed(&self, count: usize) -> Outcome {
+        if self.is_bounded { self.check_count(count) } else { Ok(()) }
+    }
+
+    /// Refuses to draw this many elements.
     pub(crate) fn check_count(&self, count: usize) -> Outcome {
         if count > self.budget_bytes() / SINGLED_BYTES { Err(MANY_ELEMENTS) } else { Ok(()) }
     }
 
     /// Refuses to search on after this many bytes.
     pub(crate) fn check_searched(&self, bytes: usize) -> Outcome {
-        if bytes > self.budget_bytes() { Err(MANY_ELEMENTS) } else { Ok(()) }
+        if self.is_bounded && bytes > self.budget_bytes() { Err(MANY_ELEMENTS) } else { Ok(()) }
     }
 }
 

@@ -1,11 +1,16 @@
 //! Commands on lists.
 
 use crate::layout::{push_listed, text};
+use crate::long_answer::Shown;
 use crate::memory::Memory;
 use crate::options::{position, positions};
-use crate::progress::Removal;
-use crate::run::{NOT_AN_INTEGER, Outcome, Run, SYNTAX, answer_text};
+use crate::progress::{PAUSED, Pace, Removal, SLICE_ELEMENTS};
+use crate::run::{NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, Run, SYNTAX, answer_text};
+use ringlane_types::ValueType;
 use ringlane_types::call::integer;
+
+/// Elements that LREM passes in the time in which it removes one.
+const PASSED_AT_ONCE: usize = 16;
 
 impl<M: Memory> Run<'_, '_, M> {
     fn prepare_listed(&mut self, value: &[u8]) -> Outcome {
@@ -15,11 +20,25 @@ impl<M: Memory> Run<'_, '_, M> {
         Ok(())
     }
 
+    /// Moves a packed list into blocks if it is to get `more` elements than it may have.
+    fn make_way(&mut self, more: usize) -> Outcome {
+        let list = &mut self.collection.elements;
+        if list.is_packed()
+            && !self.context.thresholds.allow(ValueType::List, list.count() + more, 0)
+        {
+            list.spread(self.memory)?;
+        }
+        Ok(())
+    }
+
     /// LPUSH, RPUSH, LPUSHX, RPUSHX.
     pub(crate) fn push(&mut self, to_front: bool, only_if_there: bool) -> Outcome {
         self.check_arguments()?;
         if only_if_there && self.is_empty() {
             return self.count();
+        }
+        if self.collection.is_packed() && self.context.thresholds.list_size >= 0 {
+            self.make_way(self.arguments.count())?;
         }
         self.for_arguments(|run| {
             let value = run.argument()?;
@@ -71,7 +90,7 @@ impl<M: Memory> Run<'_, '_, M> {
 
     /// LINDEX.
     pub(crate) fn element_at(&mut self) -> Outcome {
-        let index = self.integer()?;
+        let index = if self.is_empty() { 0 } else { self.integer()? };
         let Some(index) = position(index, self.collection.count()) else {
             self.answer.null();
             return Ok(());
@@ -89,7 +108,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let (first, last) = (self.integer()?, self.integer()?);
         let range = positions(first, last, self.collection.count());
         self.answer.list(range.len());
-        self.show_range(range, false, answer_text)
+        self.list_elements(range, false, Shown::Text)
     }
 
     /// LSET.
@@ -127,7 +146,7 @@ impl<M: Memory> Run<'_, '_, M> {
             self.answer.integer(if self.is_empty() { 0 } else { -1 });
             return Ok(());
         };
-        self.prepare_listed(value)?;
+        self.prepare_listed(value).and_then(|()| self.make_way(1))?;
         let list = &mut self.collection.elements;
         list.insert(list.seek(index + behind, self.memory), &self.element, self.memory)?;
         self.has_changed = true;
@@ -138,18 +157,50 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn remove_equal(&mut self) -> Outcome {
         let (count, value) = (self.integer()?, self.argument()?);
         let most = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
+        if self.context.pace != Pace::IfShort && !self.context.is_bounded {
+            return self.remove_while_searching(value, most, count < 0);
+        }
         self.for_range(0..self.collection.count(), count < 0, |index, element, _, progress| {
             if text(element) == value {
                 progress.indexes.push(index);
             }
             progress.indexes.len() < most
         })?;
-        self.context.check_count(self.progress.indexes.len())?;
+        self.context.check_removed(self.progress.indexes.len())?;
         self.answer.integer(self.progress.indexes.len() as i64);
         if count < 0 {
             self.progress.indexes.reverse();
         }
         self.remove(Removal::Found)
+    }
+
+    /// The same without a list of all that it has found. The position counts the elements that it has passed and left.
+    fn remove_while_searching(&mut self, value: &[u8], most: usize, from_end: bool) -> Outcome {
+        while self.progress.tally < most && self.progress.position < self.collection.count() {
+            let (list, left) = (&mut self.collection.elements, self.progress.position);
+            let index = |left| if from_end { list.count() - 1 - left } else { left };
+            let (mut passed, mut bytes, mut is_found) = (0, 0, false);
+            let look = |element: &[u8]| {
+                is_found = text(element) == value;
+                (passed, bytes) = (passed + usize::from(!is_found), bytes + text(element).len());
+                !is_found && passed < SLICE_ELEMENTS && bytes < 16 << 10
+            };
+            match from_end {
+                true => list.visit_back(index(left), self.memory, look),
+                false => list.visit(index(left), self.memory, look),
+            }
+            self.progress.position += passed;
+            if is_found {
+                list.remove_range(index(left + passed), 1, self.memory);
+                self.progress.tally += 1;
+                self.has_changed = true;
+            }
+            if self.spend(1 + passed / PASSED_AT_ONCE, bytes) && !self.is_empty() {
+                return Err(PAUSED);
+            }
+        }
+        self.answer.integer(self.progress.tally as i64);
+        Ok(())
     }
 
     /// LTRIM.
@@ -158,14 +209,10 @@ impl<M: Memory> Run<'_, '_, M> {
         let count = self.collection.count();
         let range = positions(first, last, count);
         // Blocks are removed as a whole.
-        self.context
-            .check_count((count - range.len()) * self.collection.block_count() / count.max(1))?;
-        let list = &mut self.collection.elements;
-        list.remove_range(range.end, count - range.end, self.memory);
-        list.remove_range(0, range.start, self.memory);
-        self.has_changed = range.len() < count;
+        let blocks = (count - range.len()) * self.collection.block_count() / count.max(1);
+        self.context.check_removed(blocks).and(self.expect(blocks))?;
         self.answer.word("OK");
-        Ok(())
+        self.remove(Removal::Ends { front: range.start, back: count - range.end })
     }
 
     /// LPOS.
@@ -191,9 +238,7 @@ impl<M: Memory> Run<'_, '_, M> {
             }
         }
         if rank == i64::MIN {
-            return Err(
-                "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-            );
+            return Err(OUT_OF_RANGE);
         }
         if rank == 0 {
             return Err(
@@ -203,6 +248,8 @@ impl<M: Memory> Run<'_, '_, M> {
         }
         let (length, most) = (self.collection.count(), most.min(self.collection.count()));
         let range = if rank > 0 { 0..most } else { length - most..length };
+        // More would not fit into an answer.
+        let enough = wanted.unwrap_or(1).min(self.context.answer_bytes_max / 4 + 1);
         self.for_range(range, rank < 0, |index, element, _, progress| {
             if text(element) == value {
                 progress.tally += 1;
@@ -210,7 +257,7 @@ impl<M: Memory> Run<'_, '_, M> {
                     progress.indexes.push(index);
                 }
             }
-            progress.indexes.len() < wanted.unwrap_or(1)
+            progress.indexes.len() < enough
         })?;
         let found = &self.progress.indexes;
         match (wanted, found.first()) {

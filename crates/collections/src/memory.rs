@@ -31,7 +31,7 @@ pub struct BlockLabel {
     pub count: u32,
     /// Their bytes.
     pub bytes: u32,
-    /// It lists members of a sorted set by name.
+    /// It lists members of a sorted set by name, or fields of a hash by deadline.
     pub is_scores: bool,
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::long_answer::LongAnswer;
+
 /// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
 pub(crate) const PASSED_BYTES: usize = 32;
 pub(crate) const SINGLED_BYTES: usize = 512;
@@ -42,6 +44,8 @@ pub struct SliceProgress {
     /// The places that it has found and not answered yet: what orders them, and their ranks.
     pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
+    /// What its answer lacks, if that is sent in parts.
+    pub rest: Option<LongAnswer>,
 }
 
 /// What is left to be removed.
@@ -49,6 +53,8 @@ pub struct SliceProgress {
 pub(crate) enum Removal {
     /// These members of a sorted set.
     Ranks(Range<usize>),
+    /// This many elements at the ends of a list.
+    Ends { front: usize, back: usize },
     /// The elements at [`SliceProgress::indexes`], which ascend.
     Found,
 }

@@ -29,18 +29,30 @@ pub(crate) enum Bound<'b> {
 impl Bound<'_> {
     /// The number of members before it, and where it is.
     pub(crate) fn rank(&self, set: &Sequence, memory: &impl Memory) -> (usize, Cursor) {
-        let order = match self {
+        let (within, cursor) = match self {
             Bound::Start => return (0, set.start()),
             Bound::End => return (set.count(), set.end()),
-            Bound::Score(score, _) | Bound::Member(score, _) => Some(score_order(*score)),
             Bound::Name(..) if has_several_scores(set, memory) => return self.bisect(set, memory),
-            Bound::Name(..) => None,
+            _ => self.search(set, memory),
+        };
+        (set.count_before(cursor) + within, cursor)
+    }
+
+    /// Where a member is, or belongs.
+    pub(crate) fn locate(&self, set: &Sequence, memory: &impl Memory) -> Cursor {
+        self.search(set, memory).1
+    }
+
+    fn search(&self, set: &Sequence, memory: &impl Memory) -> (usize, Cursor) {
+        let (value, order) = match *self {
+            Bound::Score(score, _) | Bound::Member(score, _) => (score, Some(score_order(score))),
+            _ => (f64::NEG_INFINITY, None),
         };
         let is_block_before = |block: u64| match block.cmp(&order?) {
             Ordering::Equal => None,
             other => Some(other == Ordering::Less),
         };
-        set.rank(memory, is_block_before, |element| self.is_behind(element))
+        set.locate(memory, is_block_before, |it| score(it) < value || self.is_behind(it))
     }
 
     /// The same by ranks alone. Among several scores names are in no order, so the outcome is arbitrary, as in Redis.
@@ -162,9 +174,9 @@ impl Selection {
                         || arguments.next().ok_or(SYNTAX).map(integer)?.ok_or(NOT_AN_INTEGER);
                     limit = Some((number()?, number()?));
                 }
-                b"REV" if function == ZRange => is_reversed = true,
-                b"BYSCORE" if function == ZRange => by = By::Score,
-                b"BYLEX" if function == ZRange => by = By::Name,
+                b"REV" if function == ZRange && !is_reversed => is_reversed = true,
+                b"BYSCORE" if function == ZRange && by == By::Rank => by = By::Score,
+                b"BYLEX" if function == ZRange && by == By::Rank => by = By::Name,
                 _ => return Err(SYNTAX),
             }
         }

@@ -4,8 +4,9 @@ use crate::layout::{push_string, text};
 use crate::memory::{Memory, NoMemory};
 use crate::progress::{Pace, SLICE_BYTES, SliceProgress};
 use crate::{Collection, CollectionContext};
-use ringlane_types::call::{Arguments, Call, integer};
+use ringlane_types::call::{Arguments, Call, Function, integer};
 use ringlane_types::data::DataWriter;
+use ringlane_types::time::Instant;
 
 /// Why a command did no more: the text of its error.
 pub(crate) type Refusal = &'static str;
@@ -13,6 +14,8 @@ pub(crate) type Outcome = Result<(), Refusal>;
 
 pub(crate) const SYNTAX: Refusal = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: Refusal = "ERR value is not an integer or out of range";
+pub(crate) const OUT_OF_RANGE: Refusal =
+    "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
 const TOO_LONG: Refusal = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 const NOT_POSITIVE: Refusal = "ERR value is out of range, must be positive";
 
@@ -35,6 +38,8 @@ pub(crate) struct Run<'a, 'b, M> {
     /// Bytes of an answer for which the client has room now.
     pub(crate) allowance: usize,
     pub(crate) has_changed: bool,
+    /// When it takes place.
+    pub(crate) now: Instant,
     /// An element on its way into the collection.
     pub(crate) element: Vec<u8>,
     pub(crate) progress: &'a mut SliceProgress,
@@ -62,6 +67,7 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
             arguments,
             answer,
             has_changed: false,
+            now: context.now,
             element,
             progress,
             time_left: if context.pace == Pace::Whole { usize::MAX } else { SLICE_BYTES },
@@ -75,6 +81,9 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
         self.element.clear();
         self.element.shrink_to(ELEMENT_BYTES_KEPT);
         self.collection.element = self.element;
+        if !self.collection.is_packed() {
+            self.collection.even = Vec::new();
+        }
     }
 
     /// The next argument, which must be there.
@@ -120,11 +129,11 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
 
     /// LLEN, HLEN, SCARD, ZCARD.
     pub(crate) fn count(&mut self) -> Outcome {
-        self.answer.integer(self.collection.count() as i64);
+        self.answer.integer(self.collection.live_count(self.now, self.memory) as i64);
         Ok(())
     }
 
-    /// SISMEMBER, HEXISTS.
+    /// SISMEMBER.
     pub(crate) fn has_member(&mut self) -> Outcome {
         let name = self.argument()?;
         let found = self.collection.elements.find(name, self.context.seed, self.memory);
@@ -133,14 +142,14 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
     }
 
     /// SMISMEMBER, HMGET, ZMSCORE: a list of what `one` answers to each argument.
-    pub(crate) fn list_each(&mut self, one: fn(&mut Self) -> Outcome) -> Outcome {
+    pub(crate) fn list_each(&mut self, one: impl Fn(&mut Self) -> Outcome) -> Outcome {
         if !self.is_resumed() {
             self.answer.list(self.arguments.count());
         }
         self.for_arguments(|run| one(run).map(|()| true)).map(drop)
     }
 
-    /// SREM, HDEL.
+    /// SREM.
     pub(crate) fn remove_members(&mut self) -> Outcome {
         let removed = self.for_arguments(|run| {
             let name = run.argument()?;
@@ -165,6 +174,16 @@ impl<'a, 'b, M: Memory> Run<'a, 'b, M> {
         mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         ((u128::from(mixed ^ mixed >> 31) * bound as u128) >> 64) as usize
     }
+}
+
+/// The error for a pop whose count is none, which Redis tells even if the key has another type.
+#[cold]
+pub fn fault_of_count(call: &Call<'_>) -> Option<&'static [u8]> {
+    use Function::*;
+    let is_pop = matches!(call.function, LPop | RPop | SPop | ZPopMin | ZPopMax);
+    let count = { call.arguments }.next().filter(|_| is_pop)?;
+    let fault = b"-ERR value is out of range, must be positive\r\n";
+    integer(count).is_none_or(|count| count < 0).then_some(fault)
 }
 
 /// Adds the string with which an element begins to an answer.

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::hashes::value;
-use crate::layout::{score, string};
+use crate::layout::{is_live, member, score, string, value};
 use crate::memory::Memory;
-use crate::run::{NOT_AN_INTEGER, Outcome, Run, SYNTAX, answer_text};
+use crate::run::{NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, Run, SYNTAX, answer_text};
 use crate::scores::written;
-use crate::sorted_sets::member;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 use ringlane_types::data::DataWriter;
@@ -22,8 +20,18 @@ const CURSOR_SIGNATURES: u64 = 32;
 impl<M: Memory> Run<'_, '_, M> {
     /// SRANDMEMBER, HRANDFIELD, ZRANDMEMBER.
     pub(crate) fn sample(&mut self) -> Outcome {
-        let members = self.collection.count();
+        let members = self.collection.live_count(self.now, self.memory);
+        let hides = members < self.collection.count();
         let Some(wanted) = self.arguments.next() else {
+            if hides && members > 0 {
+                if !self.is_resumed() {
+                    self.progress.indexes = vec![self.random(members)];
+                }
+                return self.show_live(false);
+            } else if hides {
+                self.answer.null();
+                return Ok(());
+            }
             self.show_any();
             return Ok(());
         };
@@ -34,6 +42,12 @@ impl<M: Memory> Run<'_, '_, M> {
             | (Some(b"WITHSCORES"), ValueType::SortedSet) => true,
             _ => return Err(SYNTAX),
         };
+        if self.arguments.next().is_some() {
+            return Err(SYNTAX);
+        }
+        if wanted == i64::MIN {
+            return Err(OUT_OF_RANGE);
+        }
         if wanted < -i64::MAX / 2 {
             return Err("ERR value is out of range");
         }
@@ -45,7 +59,30 @@ impl<M: Memory> Run<'_, '_, M> {
             self.progress.indexes = (0..count).map(|_| self.random(members)).collect();
         }
         self.answer.list(self.progress.indexes.len());
+        if hides {
+            return self.show_live(with_more);
+        }
         self.for_found(|run, index| run.show_at(index, with_more))
+    }
+
+    /// Answers with the fields that were drawn among those that have not expired, which are found only by passing all.
+    fn show_live(&mut self, with_more: bool) -> Outcome {
+        let now = self.now;
+        if !self.is_resumed() {
+            self.progress.indexes.sort_unstable_by(|one, other| other.cmp(one));
+        }
+        let most = self.context.answer_bytes_max;
+        self.for_range(0..self.collection.count(), false, |_, element, answer, progress| {
+            if is_live(element, now) {
+                let live = progress.tally;
+                while answer.0.len() <= most && progress.indexes.pop_if(|it| *it == live).is_some()
+                {
+                    show(answer, ValueType::Hash, element, with_more);
+                }
+                progress.tally += 1;
+            }
+            !progress.indexes.is_empty()
+        })
     }
 
     /// Answers with a random element, if there is one, and returns its index.
@@ -60,7 +97,7 @@ impl<M: Memory> Run<'_, '_, M> {
 
     /// Draws this many different elements, or all, in order (Floyd's algorithm).
     pub(crate) fn draw_different(&mut self, count: usize) -> Outcome {
-        let bound = self.collection.count();
+        let bound = self.collection.live_count(self.now, self.memory);
         let count = count.min(bound);
         self.context.check_count(count).and(self.expect(count))?;
         if self.is_resumed() {
@@ -122,7 +159,7 @@ impl<M: Memory> Run<'_, '_, M> {
                 }
             }
         };
-        let Self { collection, memory, context, .. } = self;
+        let Self { collection, memory, context, now, .. } = self;
         // Short elements grow in an answer, and the last block may be a long one.
         let step = (count.min(SCANNED_MAX), context.answer_bytes_max / 16, context.seed);
         let is_ranking = value_type == ValueType::SortedSet;
@@ -135,6 +172,9 @@ impl<M: Memory> Run<'_, '_, M> {
         } else {
             let elements = if is_ranking { &collection.scores } else { &collection.elements };
             elements.scan(cursor, step, *memory, |element| {
+                if value_type == ValueType::Hash && !is_live(element, *now) {
+                    return;
+                }
                 let (start, end) = string(element);
                 show(&element[start..end], &mut |answer| {
                     if is_ranking {

@@ -1,5 +1,8 @@
 //! Scores as text.
 
+use ringlane_types::call::integer;
+use ringlane_types::data::DataWriter;
+
 /// Whole numbers below this are written without an exponent.
 const WHOLE_MAX: f64 = (1u64 << 52) as f64;
 
@@ -37,8 +40,21 @@ pub fn written(score: f64) -> String {
     format!("{sign}{first}{point}{rest}e{direction}{}", exponent.abs())
 }
 
+/// Answers with a score. Most are whole numbers, which need no allocation.
+#[inline]
+pub(crate) fn answer_score(answer: &mut DataWriter<'_>, score: f64) {
+    if score != 0.0 && score.abs() < WHOLE_MAX && score == (score as i64) as f64 {
+        answer.double(itoa::Buffer::new().format(score as i64));
+    } else {
+        answer.double(&written(score));
+    }
+}
+
 /// A score from a client. `None` of what is no number.
 pub fn read(text: &[u8]) -> Option<f64> {
+    if let Some(whole) = integer(text) {
+        return Some(whole as f64);
+    }
     let is_number = text.first().is_some_and(|first| !first.is_ascii_whitespace());
     let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (is_number && !score.is_nan()).then_some(score)

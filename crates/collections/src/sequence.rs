@@ -6,23 +6,26 @@
 
 use std::ops::Range;
 
+use ringlane_types::PackedForm;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
-use crate::layout::{Layout, listed_before, text};
+use crate::even::Even;
+use crate::layout::{
+    COUNT_BYTES, Layout, PACKED_BYTES_MAX, are_equal, deadline, listed_before, text,
+};
 use crate::memory::{Memory, NoMemory};
 
+mod integers;
 mod room;
+mod sharing;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use integers::{are_integers, visit_integers};
+
 /// Bytes of a usual block: with what its owner adds, two KiB.
 pub(crate) const BLOCK_BYTES: usize = 2032;
-/// Longest packed form.
-const PACKED_BYTES_MAX: usize = 2000;
-/// The number of elements, before them.
-pub(crate) const COUNT_BYTES: usize = 2;
-
 /// A position between elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
@@ -46,6 +49,24 @@ pub(crate) struct Sequence {
     packed: Vec<u8>,
     packed_count: usize,
     blocks: Blocks,
+    /// It only repeats elements of another one, to find them in another way.
+    pub(crate) is_index: bool,
+    /// While it is packed: some of its fields may have deadlines.
+    pub(crate) is_timed: bool,
+}
+
+/// Where the element begins that has this name, and its length.
+#[inline(always)]
+fn position(layout: Layout, bytes: &[u8], name: &[u8]) -> Option<(usize, usize)> {
+    let mut at = 0;
+    while at < bytes.len() {
+        let length = layout.element_bytes(&bytes[at..]);
+        if are_equal(text(&bytes[at..]), name) {
+            return Some((at, length));
+        }
+        at += length;
+    }
+    None
 }
 
 /// The hash of a member or field, short enough for clients that keep cursors as floating-point numbers.
@@ -57,7 +78,8 @@ pub(crate) fn hash(name: &[u8], seed: u64) -> u64 {
 impl Sequence {
     pub(crate) fn new(layout: Layout) -> Self {
         let packed = vec![0; COUNT_BYTES];
-        Self { layout, packed, packed_count: 0, blocks: Blocks::default() }
+        let blocks = Blocks::default();
+        Self { layout, packed, packed_count: 0, blocks, is_index: false, is_timed: false }
     }
 
     /// Takes the packed form.
@@ -69,18 +91,37 @@ impl Sequence {
     /// The same for one of this layout.
     pub(crate) fn load_packed(&mut self, packed: &[u8]) {
         assert!(self.is_packed(), "blocks have an owner");
-        self.packed.clear();
-        self.packed.extend_from_slice(packed);
-        self.packed_count = u16::from_le_bytes([packed[0], packed[1]]).into();
+        if let Some(even) = Even::of(packed) {
+            even.expand(self.layout, packed, &mut self.packed);
+        } else {
+            self.packed.clear();
+            self.packed.extend_from_slice(packed);
+        }
+        let (form, count) = PackedForm::of(&self.packed).expect("it was packed here");
+        (self.packed_count, self.is_timed) = (count, form == PackedForm::Timed);
+        if let PackedForm::Integers(width) = form {
+            self.layout = Layout::Integer(width);
+        }
     }
 
     /// The packed form, if it has one.
     pub(crate) fn packed(&mut self) -> Option<&[u8]> {
-        let count = (self.packed_count as u16).to_le_bytes();
-        self.is_packed().then(|| {
-            self.packed[..COUNT_BYTES].copy_from_slice(&count);
-            &self.packed[..]
-        })
+        if !self.is_packed() {
+            return None;
+        }
+        self.is_timed = self.is_timed && self.packed_elements().any(|it| deadline(it).is_some());
+        let form = match self.layout {
+            Layout::Integer(width) => PackedForm::Integers(width),
+            _ if self.is_timed => PackedForm::Timed,
+            _ => PackedForm::Plain,
+        };
+        self.packed[..COUNT_BYTES].copy_from_slice(&form.header(self.packed_count));
+        Some(&self.packed)
+    }
+
+    /// The elements of one that is packed.
+    pub(crate) fn packed_elements(&self) -> impl Iterator<Item = &[u8]> {
+        self.layout.elements(&self.packed[COUNT_BYTES..])
     }
 
     #[inline]
@@ -96,7 +137,7 @@ impl Sequence {
 
     /// Bytes of all elements.
     pub(crate) fn bytes(&self) -> usize {
-        if self.is_packed() { self.packed.len() } else { self.blocks.bytes() }
+        if self.is_packed() { self.packed.len() - COUNT_BYTES } else { self.blocks.bytes() }
     }
 
     pub(crate) fn layout(&self) -> Layout {
@@ -113,9 +154,7 @@ impl Sequence {
 
     /// Whether another element of this length leaves it packed.
     pub(crate) fn stays_packed(&self, bytes: usize) -> bool {
-        self.is_packed()
-            && self.packed.len() + bytes <= PACKED_BYTES_MAX
-            && self.packed_count < u16::MAX.into()
+        self.is_packed() && self.packed.len() + bytes <= PACKED_BYTES_MAX
     }
 
     /// The elements of a block.
@@ -168,9 +207,15 @@ impl Sequence {
         &self.elements(place, memory)[at..]
     }
 
-    /// The number of elements that are before a certain point, and where that is. `is_before` tells that of an
-    /// element; `is_block_before` of a whole block's first one by its order, unless that does not suffice.
-    pub(crate) fn rank(
+    /// The number of elements in the blocks before that of a cursor.
+    pub(crate) fn count_before(&self, cursor: Cursor) -> usize {
+        if self.is_packed() { 0 } else { self.blocks.index_of(cursor.place) }
+    }
+
+    /// The number of elements of its block that are before a certain point, and where that is. `is_before` tells that
+    /// of an element; `is_block_before` of a whole block's first one by its order, unless that does not suffice.
+    #[inline]
+    pub(crate) fn locate(
         &self,
         memory: &impl Memory,
         is_block_before: impl Fn(u64) -> Option<bool>,
@@ -181,11 +226,10 @@ impl Sequence {
             place = self.blocks.last_where(|block| {
                 is_block_before(block.order).unwrap_or_else(|| is_before(memory.bytes(block.id)))
             });
-            count = self.blocks.index_of(place);
         }
         let (bytes, mut at) = (self.elements(place, memory), 0);
         while at < bytes.len() && is_before(&bytes[at..]) {
-            at += self.layout.element_bytes(&bytes[at..]);
+            at += Layout::Ranked.element_bytes(&bytes[at..]);
             count += 1;
         }
         (count, Cursor { place, at })
@@ -202,6 +246,9 @@ impl Sequence {
             return;
         }
         let Cursor { place, mut at } = self.seek(index, memory);
+        if let Layout::Integer(width) = self.layout {
+            return visit_integers(&self.packed[COUNT_BYTES + at..], width.into(), &mut show);
+        }
         let mut place = Some(place);
         while let Some(here) = place {
             let bytes = self.elements(here, memory);
@@ -373,16 +420,15 @@ impl Sequence {
     pub(crate) fn find(&self, name: &[u8], seed: u64, memory: &impl Memory) -> Option<Found> {
         let place =
             if self.is_packed() { Place::default() } else { self.hashed_place(hash(name, seed)) };
-        let (bytes, mut at) = (self.elements(place, memory), 0);
-        while at < bytes.len() {
-            let element = &bytes[at..];
-            let length = self.layout.element_bytes(element);
-            if text(element) == name {
-                return Some(Found { cursor: Cursor { place, at }, bytes: length });
-            }
-            at += length;
-        }
-        None
+        let bytes = self.elements(place, memory);
+        // A loop of its own for each layout.
+        let (at, bytes) = match self.layout {
+            Layout::Integer(width) => return self.find_integer(name, width.into()),
+            Layout::Member => position(Layout::Member, bytes, name),
+            Layout::Field => position(Layout::Field, bytes, name),
+            _ => position(Layout::Scored, bytes, name),
+        }?;
+        Some(Found { cursor: Cursor { place, at }, bytes })
     }
 
     /// An element that was found.
@@ -421,6 +467,15 @@ impl Sequence {
     /// Removes an element that was found.
     pub(crate) fn remove(&mut self, found: &Found, memory: &mut impl Memory) {
         self.cut(found.cursor, (found.bytes, 1), memory);
+    }
+
+    /// Removes the element behind a cursor.
+    pub(crate) fn remove_at(&mut self, mut cursor: Cursor, memory: &mut impl Memory) {
+        if !self.is_packed() && cursor.at == self.blocks.get(cursor.place).bytes as usize {
+            cursor = Cursor { place: self.blocks.next(cursor.place).expect("one follows"), at: 0 };
+        }
+        let bytes = self.layout.element_bytes(&self.elements(cursor.place, memory)[cursor.at..]);
+        self.cut(cursor, (bytes, 1), memory);
     }
 
     /// Removes `count` elements from number `index` on.
@@ -484,7 +539,9 @@ impl Sequence {
     fn splice(&mut self, cursor: Cursor, old: usize, new: &[u8], memory: &mut impl Memory) {
         let block = self.blocks.get(cursor.place);
         let (used, bytes) = (block.bytes as usize, memory.bytes_mut(block.id));
-        bytes.copy_within(cursor.at + old..used, cursor.at + new.len());
+        if old != new.len() {
+            bytes.copy_within(cursor.at + old..used, cursor.at + new.len());
+        }
         bytes[cursor.at..cursor.at + new.len()].copy_from_slice(new);
         let length = used + new.len() - old;
         let begins_anew = cursor.at == 0 && length > 0 && !self.layout.is_hashed();

@@ -1,10 +1,54 @@
 //! Commands on sets.
 
-use crate::memory::Memory;
+use crate::layout::{Layout, text};
+use crate::long_answer::Shown;
+use crate::memory::{Memory, NoMemory};
 use crate::progress::Removal;
-use crate::run::{Outcome, Run, answer_text};
+use crate::run::{Outcome, Run, SYNTAX};
+use crate::sequence::Sequence;
+use ringlane_types::ValueType;
+use ringlane_types::call::integer;
 
 impl<M: Memory> Run<'_, '_, M> {
+    /// Adds a member that the set lacks.
+    fn add_member(&mut self, member: &[u8]) -> Outcome {
+        let (set, thresholds) = (&mut self.collection.elements, &self.context.thresholds);
+        let count = set.count() + 1;
+        if count <= thresholds.intset_entries as usize
+            && integer(member).is_some_and(|number| set.insert_integer(number))
+        {
+            return Ok(());
+        }
+        if matches!(set.layout(), Layout::Integer(_)) {
+            return Ok(self.leave_integers(member)?);
+        }
+        if set.is_packed() && !thresholds.allow(ValueType::Set, count, member.len()) {
+            set.spread(self.memory)?;
+        }
+        self.prepare(&[member])?;
+        Ok(self.collection.elements.insert_hashed(&self.element, self.context.seed, self.memory)?)
+    }
+
+    /// Makes strings of a set of integers, and adds `member`; or nothing of that.
+    fn leave_integers(&mut self, member: &[u8]) -> Result<(), NoMemory> {
+        let (mut all, mut longest) = (Vec::new(), member.len());
+        self.collection.elements.visit(0, self.memory, |element| {
+            all.extend_from_slice(element);
+            longest = longest.max(text(element).len());
+            true
+        });
+        crate::layout::push_string(&mut all, member);
+        let mut set = Sequence::new(Layout::Member);
+        if !self.context.thresholds.allow(ValueType::Set, self.collection.count() + 1, longest) {
+            set.spread(self.memory)?;
+        }
+        (Layout::Member.elements(&all))
+            .try_for_each(|element| set.insert_hashed(element, self.context.seed, self.memory))
+            .inspect_err(|_| set.clear(self.memory))?;
+        self.collection.elements = set;
+        Ok(())
+    }
+
     /// SADD.
     pub(crate) fn add_members(&mut self) -> Outcome {
         self.check_arguments()?;
@@ -13,8 +57,7 @@ impl<M: Memory> Run<'_, '_, M> {
             if run.collection.elements.find(member, seed, run.memory).is_some() {
                 return Ok(false);
             }
-            run.prepare(&[member])?;
-            run.collection.elements.insert_hashed(&run.element, seed, run.memory)?;
+            run.add_member(member)?;
             run.has_changed = true;
             Ok(true)
         })?;
@@ -25,7 +68,7 @@ impl<M: Memory> Run<'_, '_, M> {
     /// SMEMBERS.
     pub(crate) fn members(&mut self) -> Outcome {
         self.answer.set(self.collection.count());
-        self.show_range(0..self.collection.count(), false, answer_text)
+        self.list_elements(0..self.collection.count(), false, Shown::Text)
     }
 
     /// SPOP.
@@ -37,6 +80,9 @@ impl<M: Memory> Run<'_, '_, M> {
             }
             return Ok(());
         };
+        if self.arguments.next().is_some() {
+            return Err(SYNTAX);
+        }
         self.draw_different(count)?;
         self.answer.set(self.progress.indexes.len());
         self.for_found(|run, index| run.show_at(index, false))?;

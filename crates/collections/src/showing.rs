@@ -1,48 +1,120 @@
-//! The elements of a collection one by one, in a form that says nothing of blocks and hashes: for snapshots.
+//! The elements of a collection one by one, in a form that says nothing of blocks and hashes: for snapshots and dumps.
 
-use ringlane_types::ValueType;
+use ringlane_types::call::{Function, integer};
+use ringlane_types::dump::{self, Dumped};
+use ringlane_types::{PackedForm, ValueType};
 
-use crate::layout::{Layout, SCORE_BYTES, string, text};
-use crate::memory::BlockId;
-use crate::sequence::COUNT_BYTES;
+use crate::layout::{
+    COUNT_BYTES, DEADLINE_BYTES, Layout, SCORE_BYTES, deadline, score, text, value,
+};
+use crate::memory::{BlockId, Memory};
+use crate::progress::SLICE_ELEMENTS;
+use crate::run::{NOT_AN_INTEGER, Outcome, Run};
+use crate::scores::written;
+use crate::sequence::visit_integers;
 use crate::{Collection, layout_of};
+
+/// A piece of a copy ends with the element that makes it this long.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// The function that adds the strings of a dump to a collection of this type.
+pub fn adding_function(value_type: ValueType) -> Function {
+    match value_type {
+        ValueType::List => Function::RPush,
+        ValueType::Stream => Function::XLoad,
+        ValueType::Set => Function::SAdd,
+        ValueType::Hash => Function::HLoad,
+        ValueType::SortedSet => Function::ZAdd,
+        ValueType::String => unreachable!("a string is no collection"),
+    }
+}
 
 impl Collection {
     /// Shows the strings of a collection in its packed form: each element of a list or set, field and value of a
-    /// hash, score (a little-endian double) and member of a sorted set.
+    /// hash, score (a little-endian double) and member of a sorted set. A field that expires is followed by its name
+    /// once more, with its deadline: six bytes of milliseconds, little-endian.
     pub fn show_packed(value_type: ValueType, packed: &[u8], mut show: impl FnMut(&[u8])) {
-        show_elements(layout_of(value_type), &packed[COUNT_BYTES..], &mut show);
+        match PackedForm::of(packed) {
+            Some((PackedForm::Integers(width), _)) => {
+                visit_integers(&packed[COUNT_BYTES..], width.into(), &mut |element| {
+                    show(text(element));
+                    true
+                });
+            }
+            Some((PackedForm::Even, _)) => {
+                let mut plain = Self::new(value_type);
+                plain.load(value_type, packed);
+                let all = plain.elements.packed_elements();
+                all.for_each(|element| show_element(layout_of(value_type), element, &mut show));
+            }
+            _ => Self::show_block(value_type, &packed[COUNT_BYTES..], show),
+        }
     }
 
     /// The same for the elements in one of its [blocks](Self::element_blocks).
     pub fn show_block(value_type: ValueType, elements: &[u8], mut show: impl FnMut(&[u8])) {
-        show_elements(layout_of(value_type), elements, &mut show);
+        let layout = layout_of(value_type);
+        layout.elements(elements).for_each(|element| show_element(layout, element, &mut show));
     }
 
     /// The blocks of one that is not packed, in order, with the bytes of their elements.
     pub fn element_blocks(&self) -> Vec<(BlockId, u32)> {
-        let blocks = self.elements.blocks();
-        let places = std::iter::successors(Some(blocks.at_index(0).0), |place| blocks.next(*place));
-        let mut all = Vec::with_capacity(self.block_count());
-        all.extend(places.map(|place| (blocks.get(place).id, blocks.get(place).bytes)));
+        let mut all = Vec::with_capacity(self.elements.blocks().len());
+        all.extend(self.elements.blocks().iter().map(|block| (block.id, block.bytes)));
         all
     }
 }
 
-fn show_elements(layout: Layout, mut elements: &[u8], show: &mut impl FnMut(&[u8])) {
-    while !elements.is_empty() {
-        match layout {
-            Layout::Listed | Layout::Member => show(text(elements)),
-            Layout::Field => {
-                show(text(elements));
-                show(text(&elements[string(elements).1..]));
+impl<M: Memory> Run<'_, '_, M> {
+    /// DUMP: the arguments of its [`adding_function`], as one string. With the index of an element, only a piece from
+    /// there on: those arguments, and behind them the index of the next piece and the number of all elements.
+    pub(crate) fn dump(&mut self) -> Outcome {
+        let (value_type, count) = (self.collection.value_type, self.collection.count());
+        let first = self.arguments.next().map(|text| integer(text)?.try_into().ok());
+        let first: Option<usize> = first.map(|it| it.ok_or(NOT_AN_INTEGER)).transpose()?;
+        let range = first.map_or(0..count, |it| it.min(count)..count.min(it + SLICE_ELEMENTS));
+        self.for_range(range.clone(), false, |_, element, answer, _| {
+            match layout_of(value_type) {
+                Layout::Ranked => {
+                    answer.bytes(written(score(element)).as_bytes());
+                    answer.bytes(text(&element[SCORE_BYTES..]));
+                }
+                layout => show_element(layout, element, &mut |string| answer.bytes(string)),
             }
-            Layout::Ranked => {
-                show(&elements[..SCORE_BYTES]);
-                show(text(&elements[SCORE_BYTES..]));
-            }
-            Layout::Scored => unreachable!("it only repeats what is ranked"),
+            first.is_none() || answer.0.len() < PIECE_BYTES
+        })?;
+        if first.is_some() {
+            self.answer.integer((range.start + self.progress.position) as i64);
+            self.answer.integer(count as i64);
+        } else if self.answer.0.len() > dump::DUMPED_BYTES_MAX || !self.answer_fits() {
+            return Err("ERR a dump has at most --max-item-size, and 4 MiB: use a SCAN command");
+        } else {
+            let strings = std::mem::take(self.answer.0);
+            dump::write(
+                [&strings[..]].into_iter(),
+                Dumped::Collection(value_type),
+                &mut self.answer,
+            );
         }
-        elements = &elements[layout.element_bytes(elements)..];
+        Ok(())
+    }
+}
+
+fn show_element(layout: Layout, element: &[u8], show: &mut impl FnMut(&[u8])) {
+    match layout {
+        Layout::Listed | Layout::Member => show(text(element)),
+        Layout::Field => {
+            show(text(element));
+            show(value(element));
+            if let Some(deadline) = deadline(element) {
+                show(text(element));
+                show(&deadline.to_le_bytes()[..DEADLINE_BYTES]);
+            }
+        }
+        Layout::Ranked => {
+            show(&element[..SCORE_BYTES]);
+            show(text(&element[SCORE_BYTES..]));
+        }
+        Layout::Scored | Layout::Integer(_) => unreachable!("no type has it at first"),
     }
 }

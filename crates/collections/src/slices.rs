@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use crate::long_answer::{LongAnswer, Shown};
 use crate::memory::Memory;
 use crate::progress::{
     PASSED_BYTES, PAUSED, Pace, Removal, SINGLED_BYTES, SLICE_ELEMENTS, SliceProgress,
@@ -20,6 +21,11 @@ use ringlane_types::data::DataWriter;
 const COPIED_BYTES: usize = 4;
 /// Members of a sorted set that are removed together.
 const RANKS_AT_ONCE: usize = 16;
+
+/// From this many bytes on an answer is sent in parts, where that is possible.
+const WHOLE_BYTES_MAX: usize = 256 << 10;
+/// What an element takes in an answer besides its bytes, about.
+const FRAME_BYTES: usize = 6;
 
 impl<M: Memory> Run<'_, '_, M> {
     /// Whether an earlier slice has checked the arguments, and begun the answer.
@@ -140,21 +146,64 @@ impl<M: Memory> Run<'_, '_, M> {
         })
     }
 
+    /// Answers with the elements of a range behind their number, as the last thing that a read does.
+    #[inline]
+    pub(crate) fn list_elements(
+        &mut self,
+        range: Range<usize>,
+        is_reversed: bool,
+        shown: Shown,
+    ) -> Outcome {
+        let elements = &self.collection.elements;
+        let (layout, may_be_long) = (elements.layout(), !elements.is_packed());
+        let is_long = may_be_long
+            && range.len() * (elements.bytes() / elements.count().max(1) + FRAME_BYTES)
+                > WHOLE_BYTES_MAX;
+        if is_long && self.context.pace == Pace::IfShort {
+            return Err(PAUSED);
+        }
+        if !is_long || !self.context.sends_parts {
+            self.show_range(range.clone(), is_reversed, |answer, it| shown.write(answer, it))?;
+            if self.answer_fits() || !may_be_long {
+                return Ok(());
+            }
+        }
+        if self.context.sends_parts {
+            let line = self.answer.0.iter().position(|byte| *byte == b'\n');
+            self.answer.0.truncate(line.expect("it begins with their number") + 1);
+            self.progress.rest = Some(LongAnswer::new(range, is_reversed, shown, layout));
+        }
+        self.expect(usize::MAX)
+    }
+
     /// Removes elements, as the last thing that a command does.
     pub(crate) fn remove(&mut self, mut removal: Removal) -> Outcome {
         self.expect(match &removal {
             Removal::Ranks(ranks) => ranks.len(),
             Removal::Found => self.progress.indexes.len(),
+            Removal::Ends { .. } => 0,
         })?;
         loop {
             let (count, bytes) = (self.collection.count(), self.collection.bytes());
+            let is_by_block = matches!(removal, Removal::Ends { .. });
             match &mut removal {
                 Removal::Ranks(ranks) if ranks.start < ranks.end => {
                     let end = ranks.end;
                     ranks.end -= ranks.len().min(RANKS_AT_ONCE);
                     self.remove_ranks(ranks.end..end);
                 }
-                Removal::Ranks(_) => return Ok(()),
+                Removal::Ranks(_) | Removal::Ends { front: 0, back: 0 } => return Ok(()),
+                Removal::Ends { front, back } => {
+                    let (list, is_back) = (&mut self.collection.elements, *back > 0);
+                    let left = if is_back { back } else { front };
+                    let removed = list.count_at_end(is_back).min(*left);
+                    list.remove_range(
+                        if is_back { count - removed } else { 0 },
+                        removed,
+                        self.memory,
+                    );
+                    *left -= removed;
+                }
                 Removal::Found => {
                     let Some(index) = self.progress.indexes.pop() else { return Ok(()) };
                     self.collection.elements.remove_range(index, 1, self.memory);
@@ -162,7 +211,9 @@ impl<M: Memory> Run<'_, '_, M> {
             }
             self.has_changed = true;
             let freed = bytes.saturating_sub(self.collection.bytes());
-            if self.spend(count - self.collection.count(), freed) {
+            let (elements, freed) =
+                if is_by_block { (1, 0) } else { (count - self.collection.count(), freed) };
+            if self.spend(elements, freed) {
                 self.progress.removal = Some(removal);
                 return Err(PAUSED);
             }

@@ -5,14 +5,16 @@
 
 use std::ops::Range;
 
-use crate::layout::{SCORE_BYTES, push_string, score, string, text};
+use crate::layout::{SCORE_BYTES, are_equal, member, push_ranked, push_string, score, string};
+use crate::long_answer::{Shown, show_member};
 use crate::memory::Memory;
-use crate::progress::Removal;
+use crate::progress::{Pace, Removal};
 use crate::ranges::{Bound, By, Selection, between};
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
-use crate::scores::{read, written};
+use crate::scores::{answer_score, read};
+use crate::sequence::Found;
+use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Function};
-use ringlane_types::data::DataWriter;
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
@@ -49,68 +51,90 @@ pub(crate) enum Scored {
     Refused,
 }
 
-/// The member of an element in order.
-pub(crate) fn member(element: &[u8]) -> &[u8] {
-    text(&element[SCORE_BYTES..])
-}
-
-/// Writes a member, with its score if that is wanted.
-fn show(answer: &mut DataWriter<'_>, element: &[u8], with_score: bool) {
-    if with_score {
-        answer.list(2);
-    }
-    answer.bytes(member(element));
-    if with_score {
-        answer.double(&written(score(element)));
-    }
-}
-
 impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn score_of(&self, name: &[u8]) -> Option<f64> {
-        let set = &self.collection.elements;
+        self.find_member(name).map(|(score, _)| score)
+    }
+
+    /// The score of a member, and where a large set lists it by name.
+    fn find_member(&self, name: &[u8]) -> Option<(f64, Option<Found>)> {
+        let (set, scores) = (&self.collection.elements, &self.collection.scores);
         if set.is_packed() {
-            let mut found = None;
-            set.visit(0, self.memory, |element| {
-                found = (member(element) == name).then(|| score(element));
-                found.is_none()
-            });
-            return found;
+            let found = set.packed_elements().find(|element| are_equal(member(element), name));
+            return found.map(|element| (score(element), None));
         }
-        let scores = &self.collection.scores;
         let found = scores.find(name, self.context.seed, self.memory)?;
         let element = scores.get(&found, self.memory);
-        Some(score(&element[string(element).1..]))
+        Some((score(&element[string(element).1..]), Some(found)))
+    }
+
+    /// Prepares the element by which a member is found by name.
+    fn prepare_named(&mut self, name: &[u8], value: f64) {
+        self.element.clear();
+        push_string(&mut self.element, name);
+        self.element.extend_from_slice(&value.to_le_bytes());
+    }
+
+    /// Gives a member its place in the order.
+    fn insert_ranked(&mut self, name: &[u8], value: f64) -> Outcome {
+        self.element.clear();
+        push_ranked(&mut self.element, value, name);
+        let set = &mut self.collection.elements;
+        let cursor = Bound::Member(value, name).locate(set, self.memory);
+        set.insert(cursor, &self.element, self.memory)?;
+        self.has_changed = true;
+        Ok(())
+    }
+
+    /// Takes it away.
+    fn remove_ranked_member(&mut self, name: &[u8], value: f64) {
+        let set = &mut self.collection.elements;
+        set.remove_at(Bound::Member(value, name).locate(set, self.memory), self.memory);
+        self.has_changed = true;
     }
 
     /// Adds a member that the set does not have.
     fn insert_member(&mut self, name: &[u8], value: f64) -> Outcome {
         self.check(name)?;
-        let seed = self.context.seed;
-        self.element.clear();
-        self.element.extend_from_slice(&value.to_le_bytes());
-        push_string(&mut self.element, name);
-        if self.collection.elements.is_packed()
-            && !self.collection.elements.stays_packed(self.element.len())
-        {
+        self.prepare_named(name, value);
+        let (set, seed) = (&self.collection.elements, self.context.seed);
+        if set.is_packed() {
+            if set.stays_packed(self.element.len())
+                && self.context.thresholds.allow(ValueType::SortedSet, set.count() + 1, name.len())
+            {
+                return self.insert_ranked(name, value);
+            }
             self.spread()?;
         }
-        let set = &mut self.collection.elements;
-        if !set.is_packed() {
-            let mut named = Vec::with_capacity(self.element.len());
-            push_string(&mut named, name);
-            named.extend_from_slice(&value.to_le_bytes());
-            self.collection.scores.insert_hashed(&named, seed, self.memory)?;
-        }
-        let (_, cursor) = Bound::Member(value, name).rank(set, self.memory);
-        if let Err(error) = set.insert(cursor, &self.element, self.memory) {
+        self.collection.scores.insert_hashed(&self.element, seed, self.memory)?;
+        self.insert_ranked(name, value).inspect_err(|_| {
             let scores = &mut self.collection.scores;
-            if let Some(found) = scores.find(name, seed, self.memory) {
-                scores.remove(&found, self.memory);
-            }
-            return Err(error.into());
-        }
-        self.has_changed = true;
-        Ok(())
+            let found = scores.find(name, seed, self.memory).expect("it was just listed");
+            scores.remove(&found, self.memory);
+        })
+    }
+
+    /// Gives a member another score.
+    fn move_member(
+        &mut self,
+        name: &[u8],
+        (old, listed): (f64, Option<Found>),
+        new: f64,
+    ) -> Outcome {
+        let Some(listed) = listed else {
+            // What is removed leaves room, so that it stays packed.
+            self.remove_ranked_member(name, old);
+            return self.insert_ranked(name, new);
+        };
+        self.insert_ranked(name, new)?;
+        self.remove_ranked_member(name, old);
+        self.prepare_named(name, new);
+        Ok(self.collection.scores.replace(
+            &listed,
+            &self.element,
+            self.context.seed,
+            self.memory,
+        )?)
     }
 
     /// Moves a packed set into blocks, and lists its members by name.
@@ -138,10 +162,12 @@ impl<M: Memory> Run<'_, '_, M> {
         Ok(())
     }
 
-    /// Removes a member that the set has with this score.
-    fn remove_member(&mut self, name: &[u8], value: f64) {
-        let (rank, _) = Bound::Member(value, name).rank(&self.collection.elements, self.memory);
-        self.remove_ranks(rank..rank + 1);
+    /// Removes a member. False if the set lacks it.
+    fn remove_member(&mut self, name: &[u8]) -> bool {
+        let Some((score, listed)) = self.find_member(name) else { return false };
+        self.remove_ranked_member(name, score);
+        listed.iter().for_each(|found| self.collection.scores.remove(found, self.memory));
+        true
     }
 
     pub(crate) fn remove_ranks(&mut self, range: Range<usize>) {
@@ -171,7 +197,7 @@ impl<M: Memory> Run<'_, '_, M> {
         given: f64,
         conditions: Conditions,
     ) -> Result<Scored, Refusal> {
-        let Some(old) = self.score_of(name) else {
+        let Some((old, listed)) = self.find_member(name) else {
             if conditions.only_present {
                 return Ok(Scored::Refused);
             }
@@ -191,12 +217,7 @@ impl<M: Memory> Run<'_, '_, M> {
         if new == old {
             return Ok(Scored::Same(new));
         }
-        self.remove_member(name, old);
-        if let Err(refusal) = self.insert_member(name, new) {
-            // What was removed has left room.
-            self.insert_member(name, old)?;
-            return Err(refusal);
-        }
+        self.move_member(name, (old, listed), new)?;
         Ok(Scored::Changed(new))
     }
 
@@ -235,7 +256,7 @@ impl<M: Memory> Run<'_, '_, M> {
         match last {
             Scored::Refused if adds => self.answer.null(),
             Scored::New(score) | Scored::Changed(score) | Scored::Same(score) if adds => {
-                self.answer.double(&written(score));
+                answer_score(&mut self.answer, score);
             }
             _ => self.answer.integer(counted),
         }
@@ -252,7 +273,7 @@ impl<M: Memory> Run<'_, '_, M> {
         else {
             unreachable!("it has no conditions");
         };
-        self.answer.double(&written(score));
+        answer_score(&mut self.answer, score);
         Ok(())
     }
 
@@ -260,7 +281,7 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn remove_scored(&mut self) -> Outcome {
         let removed = self.for_arguments(|run| {
             let name = run.argument()?;
-            Ok(run.score_of(name).inspect(|score| run.remove_member(name, *score)).is_some())
+            Ok(run.remove_member(name))
         })?;
         self.answer.integer(removed);
         Ok(())
@@ -270,7 +291,7 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn score(&mut self) -> Outcome {
         let name = self.argument()?;
         match self.score_of(name) {
-            Some(score) => self.answer.double(&written(score)),
+            Some(score) => answer_score(&mut self.answer, score),
             None => self.answer.null(),
         }
         Ok(())
@@ -284,6 +305,12 @@ impl<M: Memory> Run<'_, '_, M> {
             Some(b"WITHSCORE") => true,
             Some(_) => return Err(SYNTAX),
         };
+        if self.arguments.next().is_some() {
+            return Err(match from_end {
+                true => "ERR wrong number of arguments for 'zrevrank' command",
+                false => "ERR wrong number of arguments for 'zrank' command",
+            });
+        }
         let Some(score) = self.score_of(name) else {
             self.answer.null();
             return Ok(());
@@ -295,7 +322,7 @@ impl<M: Memory> Run<'_, '_, M> {
         }
         self.answer.integer(if from_end { set.count() - 1 - rank } else { rank } as i64);
         if with_score {
-            self.answer.double(&written(score));
+            answer_score(&mut self.answer, score);
         }
         Ok(())
     }
@@ -315,20 +342,25 @@ impl<M: Memory> Run<'_, '_, M> {
         let Selection { range, is_reversed, with_scores } =
             Selection::read(function, self.arguments, set, self.memory)?;
         self.answer.list(range.len());
-        self.show_range(range, is_reversed, |answer, element| show(answer, element, with_scores))
+        self.list_elements(range, is_reversed, Shown::Member { with_score: with_scores })
     }
 
     /// ZPOPMIN, ZPOPMAX.
     pub(crate) fn pop_ranked(&mut self, from_end: bool) -> Outcome {
         let (wanted, members) = (self.wanted()?, self.collection.count());
         let count = wanted.unwrap_or(1).min(members);
-        self.context.check_count(count)?;
+        if self.arguments.next().is_some() {
+            return Err(SYNTAX);
+        }
+        self.context.check_removed(count)?;
         let range = if from_end { members - count..members } else { 0..count };
         // One member by itself is answered without a list around it.
         if wanted.is_some() || count == 0 {
             self.answer.list(count);
         }
-        self.show_range(range.clone(), from_end, |answer, element| show(answer, element, true))?;
+        self.show_range(range.clone(), from_end, |answer, element| {
+            show_member(answer, element, true)
+        })?;
         if self.may_remove_answered() { self.remove(Removal::Ranks(range)) } else { Ok(()) }
     }
 
@@ -341,9 +373,11 @@ impl<M: Memory> Run<'_, '_, M> {
             _ => By::Rank,
         };
         let range = between(ends, by, &self.collection.elements, self.memory)?;
-        self.context.check_count(range.len())?;
-        // Their names are copied and hashed, so they count as searched.
-        self.for_range(range.clone(), false, |_, _, _, _| true)?;
+        self.context.check_removed(range.len())?;
+        if self.context.pace == Pace::IfShort || self.context.is_bounded {
+            // Their names are copied and hashed, so they count as searched.
+            self.for_range(range.clone(), false, |_, _, _, _| true)?;
+        }
         self.answer.integer(range.len() as i64);
         self.remove(Removal::Ranks(range))
     }

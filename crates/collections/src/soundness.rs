@@ -1,9 +1,11 @@
 //! Whether bytes that come from another node can be used as a packed collection.
 
-use ringlane_types::ValueType;
+use ringlane_types::{PackedForm, ValueType};
 
-use crate::layout::{Layout, SCORE_BYTES, listed_before, string};
-use crate::sequence::COUNT_BYTES;
+use crate::even::Even;
+use crate::layout::{COUNT_BYTES, PACKED_BYTES_MAX};
+use crate::layout::{DEADLINE_BYTES, Layout, SCORE_BYTES, is_timed, listed_before, string, text};
+use crate::sequence::are_integers;
 use crate::{Collection, layout_of};
 
 /// The most that the length before a string, or behind one of a list, takes.
@@ -16,10 +18,29 @@ impl Collection {
             return false;
         }
         let (layout, mut rest, mut count) = (layout_of(value_type), &packed[COUNT_BYTES..], 0);
+        let Some((form, told)) = PackedForm::of(packed) else { return false };
+        match form {
+            PackedForm::Even => {
+                return Even::of(packed).is_some_and(|it| it.is_sound(layout, packed));
+            }
+            PackedForm::Integers(width) => {
+                return value_type == ValueType::Set && are_integers(rest, width.into(), told);
+            }
+            PackedForm::Timed if layout != Layout::Field => return false,
+            _ if packed.len() > PACKED_BYTES_MAX => return false,
+            _ => {}
+        }
         while let Some(bytes) = checked_element(layout, rest) {
+            // A value with a deadline needs room for that, and the form that says so.
+            let value = (layout == Layout::Field).then(|| &rest[string(rest).1..]);
+            if value.is_some_and(|it| {
+                is_timed(it) && (text(it).len() < DEADLINE_BYTES || form != PackedForm::Timed)
+            }) {
+                return false;
+            }
             (rest, count) = (&rest[bytes..], count + 1);
         }
-        rest.is_empty() && count == Self::packed_count(packed)
+        rest.is_empty() && count == told
     }
 }
 
@@ -29,7 +50,7 @@ fn checked_element(layout: Layout, bytes: &[u8]) -> Option<usize> {
         Layout::Member => string_end(bytes, 0),
         Layout::Field => string_end(bytes, string_end(bytes, 0)?),
         Layout::Ranked => string_end(bytes, SCORE_BYTES),
-        Layout::Scored => None,
+        Layout::Scored | Layout::Integer(_) => None,
         Layout::Listed => {
             let string_bytes = string_end(bytes, 0)?;
             let end = layout.element_bytes(bytes);

@@ -14,6 +14,7 @@ struct Bench {
     pace: Pace,
     /// Slices of the last command.
     slices: u32,
+    is_bounded: bool,
 }
 
 impl Bench {
@@ -24,6 +25,7 @@ impl Bench {
             random: 1,
             pace: Pace::IfShort,
             slices: 0,
+            is_bounded: false,
         }
     }
 
@@ -41,6 +43,10 @@ impl Bench {
             random: self.random,
             element_bytes_max: 100_000,
             answer_bytes_max: 1 << 20,
+            is_bounded: self.is_bounded,
+            sends_parts: false,
+            now: Instant::default(),
+            thresholds: Thresholds::default(),
         };
         let mut progress = SliceProgress::default();
         self.slices = 0;
@@ -264,6 +270,36 @@ fn without_memory_a_sorted_set_stays_whole() {
 }
 
 #[test]
+fn packed_forms_are_short_and_sound() {
+    use Function::*;
+    for (function, arguments, bytes) in [
+        (RPush, "abc def ghi", 9),
+        (RPush, "abc de", 9),
+        (SAdd, "3 -1 2", 6),
+        (SAdd, "3 70000", 8),
+        (HSet, "a 12 b 34", 6),
+        (HLoad, "a 1 a 123456", 14),
+    ] {
+        let (value_type, mut bench) = (function.value_type(), Bench::new(function.value_type()));
+        bench.ask(function, arguments);
+        let packed = bench.collection.packed().expect("it is small").to_vec();
+        assert_eq!(packed.len() - 2, bytes, "{function:?} {arguments}");
+        assert!(Collection::is_sound(value_type, &packed), "{function:?} {arguments}");
+        assert!(!Collection::is_sound(value_type, &packed[..packed.len() - 1]));
+    }
+}
+
+#[test]
+fn hashed_and_ranked_blocks_are_well_filled() {
+    let mut bench = Bench::new(ValueType::SortedSet);
+    for number in 1..=12_000_u64 {
+        bench.ask(Function::ZAdd, &format!("{} member:{number:09}", number * number % 100_003));
+        let filled = || bench.collection.bytes() as f64 / bench.memory.used() as f64;
+        assert!(number % 3000 != 0 || filled() > 0.72, "{} at {number}", filled());
+    }
+}
+
+#[test]
 fn a_copy_is_the_same() {
     for count in [0, 5, 5000] {
         let mut bench = Bench::new(ValueType::SortedSet);
@@ -275,7 +311,7 @@ fn a_copy_is_the_same() {
         let all = bench.ask(Function::ZRange, "0 -1 WITHSCORES");
         let mut memory = Heap::default();
         let collection = Collection::from_copy(&copy, &mut memory).expect("room");
-        let mut other = Bench { collection, memory, random: 1, pace: Pace::IfShort, slices: 0 };
+        let mut other = Bench { collection, memory, ..Bench::new(ValueType::SortedSet) };
         assert_eq!(other.ask(Function::ZRange, "0 -1 WITHSCORES"), all);
         assert_eq!(
             other.ask(Function::ZScore, "member:3"),
@@ -321,7 +357,7 @@ fn what_would_take_long_or_answer_much_is_refused_and_changes_nothing() {
         (ZAdd, &long, &[(ZPopMax, "99"), (ZAdd, &partly_too_long)]),
     ];
     for (fill, elements, commands) in cases {
-        let mut bench = Bench::new(fill.value_type());
+        let mut bench = Bench { is_bounded: true, ..Bench::new(fill.value_type()) };
         let count = bench.ask(fill, elements);
         for (function, arguments) in commands {
             let answer = bench.ask(*function, arguments);

@@ -25,6 +25,14 @@ impl Engine {
             .then(|| self.perform_alone(&Request { key: key.bytes, hash, operation }, now, answer))
     }
 
+    /// Removes a slice of the fields of hashes that have expired. True if there are more.
+    #[inline]
+    pub fn sweep_fields(&mut self, now: Instant) -> bool {
+        // What is loaded in parts must stay as it is until the last one.
+        self.service == crate::Service::Full
+            && self.shard.sweep_fields(now, |hash| self.transactions.locks.hold(hash))
+    }
+
     /// The hash under which a key is stored that clients know in this database.
     pub fn stored_hash(&self, key: Key<'_>) -> KeyHash {
         self.databases().stored_hash(KeyHash::of_key(key, &self.config.hash_secret))

@@ -95,7 +95,7 @@ pub use traffic::Traffic;
 use transaction::Transactions;
 use transaction::execution::Execution;
 pub use transaction::execution::ScriptHost;
-pub use transaction::{Transaction, WaitAttempt};
+pub use transaction::{LoneAnswer, Transaction, WaitAttempt};
 pub use waiting_lists::{PLACE_BYTES, RENEW_EVERY, Stock, WaitingLists};
 
 /// Accepts requests for other cores.

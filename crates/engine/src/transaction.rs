@@ -62,6 +62,7 @@ pub use attempt::WaitAttempt;
 use clustered::{Asking, Replicating};
 use flush::OnAllKeys;
 use locks::Locks;
+pub use lone::LoneAnswer;
 use messages::Messages;
 use script::{Script, Scripted};
 use transfer::Transfer;
@@ -91,6 +92,8 @@ pub struct Transaction {
     is_lone: bool,
     /// It is an attempt of the wait with this number.
     wait: Option<u64>,
+    /// The answer of that may come in parts.
+    takes_parts: bool,
     /// The journal has a part of its changes.
     is_open: bool,
     /// The request that is due, if a part of it has been performed.
@@ -245,6 +248,7 @@ impl Transaction {
             is_inspection,
             is_lone: false,
             wait: None,
+            takes_parts: false,
             is_open: false,
             unfinished: None,
             transfer: None,

@@ -154,6 +154,8 @@ pub fn run(
         Function::Object => strings::object(&mut arguments, item, &mut answer),
         Function::Digest => strings::digest(item, &mut answer),
         Function::StrLen => strings::length(item, &mut answer),
+        Function::Dump => strings::dump(item, &mut answer),
+        Function::ReadOn => Err("ERR only a shard has long answers"),
         Function::PfAdd => hyperloglog::add(arguments, item, context, value, &mut answer),
         Function::PfCount => hyperloglog::count(item, &mut answer),
         Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),

@@ -4,11 +4,12 @@ use super::{
     CallContext, Change, Item, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX, TOO_LONG, decimal,
     integer, next_integer, slice,
 };
-use ringlane_types::ValueType;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
+use ringlane_types::dump::{self, DUMPED_BYTES_MAX, Dumped};
 use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
+use ringlane_types::{PackedForm, ValueType};
 use xxhash_rust::xxh3::Xxh3Default;
 
 pub(super) const NO_FLOAT: Refusal = "ERR value is not a valid float";
@@ -228,13 +229,27 @@ pub(super) fn length(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Ou
     Ok(Change::Nothing)
 }
 
-/// How Redis would keep a collection: as one string while it is small.
+/// A string for RESTORE.
+pub(super) fn dump(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
+    match item {
+        None => answer.null(),
+        Some(item) if item.value.len() > DUMPED_BYTES_MAX => {
+            return Err("ERR values of more than 4 MiB cannot be dumped");
+        }
+        Some(item) => dump::write(item.value.parts(), Dumped::String(item.flags), answer),
+    }
+    Ok(Change::Nothing)
+}
+
+/// Redis' name for how a collection is kept: as one string while it is small.
 fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
     // What lies in blocks is no value.
-    let is_packed = !item.value.is_empty();
+    let form = item.value.parts().next().and_then(PackedForm::of).map(|(form, _)| form);
     match item.value_type {
         ValueType::Stream => b"stream",
-        _ if is_packed => b"listpack",
+        _ if matches!(form, Some(PackedForm::Integers(_))) => b"intset",
+        _ if form == Some(PackedForm::Timed) => b"listpackex",
+        _ if form.is_some() => b"listpack",
         ValueType::List => b"quicklist",
         ValueType::SortedSet => b"skiplist",
         _ => b"hashtable",

@@ -12,6 +12,7 @@ use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
 
 mod algebra;
 mod asker;
+mod copying;
 mod counting;
 mod lookups;
 mod members;
@@ -27,6 +28,7 @@ mod stream_read;
 mod target;
 
 use asker::{Step, Work};
+pub use copying::Copying;
 
 /// Most room for work that a program asks for among other commands. It is enough for any that stores, and for any
 /// answer of a usual length.
@@ -37,6 +39,9 @@ pub fn start(call: ProgramCall<'_>) -> Box<dyn Program> {
     if let ProgramKind::XRead | ProgramKind::XAwait = call.kind {
         let waits = call.kind == ProgramKind::XAwait;
         return Box::new(stream_read::StreamRead::new(call.arguments, waits));
+    }
+    if call.kind == ProgramKind::Restore {
+        return Box::new(Copying::restoring(call.arguments));
     }
     Box::new(running::Running::new(call, begin))
 }

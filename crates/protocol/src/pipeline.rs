@@ -32,7 +32,7 @@ mod sums;
 #[cfg(test)]
 mod tests;
 
-pub use completion::Completion;
+pub use completion::{AnswerPart, Completion};
 use order::Loose;
 pub use order::Order;
 use sums::Sums;

@@ -152,6 +152,9 @@ impl Shard {
     /// Frees the chunks of an item that is in neither the index nor the wheel.
     pub(super) fn free_item(&mut self, item: ItemRef, chain: u32) {
         if chain != NO_CHAIN {
+            if self.keep_for_readings(item, chain) {
+                return;
+            }
             self.end_exports_of(chain);
             let chain = self.chains.remove(chain as usize);
             for span in &chain.spans {

@@ -24,6 +24,7 @@ impl Shard {
             "nothing is being worked on"
         );
         self.begin_rearrangement();
+        self.abandon_readings();
         self.abandon_moves();
         self.free_removed(&mut { u32::MAX });
         if let Some(drain) = self.drain.take()

@@ -11,11 +11,12 @@ use std::collections::HashSet;
 use super::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
 use super::removal::RemovalReason;
 use super::{Chain, Entry, PIECE_HEADER_BYTES, Shard};
-use ringlane_collections::{Collection, CollectionContext, Pace, run};
+use ringlane_collections::fault_of_count;
+use ringlane_collections::{Collection, CollectionContext, Pace, Thresholds, run, timed_call};
 use ringlane_types::ValueType;
-use ringlane_types::call::Call;
+use ringlane_types::call::{Call, Function};
 use ringlane_types::command::Access;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::Data;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
@@ -23,13 +24,18 @@ use ringlane_types::time::{Deadline, Instant};
 
 mod checkpoint;
 mod chunks;
+mod copying;
+mod field_expiry;
 mod long_call;
 mod moving;
+mod reading;
 mod replicas;
 mod stock;
 
 use chunks::Chunks;
+use field_expiry::FieldExpiry;
 pub use long_call::LongCall;
+use reading::Readings;
 use replicas::Replication;
 pub use replicas::{AmendError, CollectionEffect};
 
@@ -46,10 +52,6 @@ const ANSWER_EXCESS_BYTES: usize = 64 << 10;
 
 /// Room that a long command asks for at first. If its answer needs more, it is made again.
 const FIRST_ANSWER_BYTES: u32 = 32 << 10;
-
-/// Longest collection that is copied to another core at once.
-const COPIED_BYTES_MAX: usize = 8 << 20;
-const TOO_LARGE: &[u8] = b"-ERR collections of more than 8 MiB cannot be copied or renamed\r\n";
 
 /// What the shard keeps for collections.
 pub(super) struct Collections {
@@ -74,6 +76,9 @@ pub(super) struct Collections {
     /// Whether other long ones come back undone.
     puts_off_long: bool,
     pub(super) replication: Replication,
+    thresholds: Thresholds,
+    pub(super) expiry: FieldExpiry,
+    readings: Readings,
 }
 
 /// A collection on its way into an item.
@@ -106,6 +111,9 @@ impl Collections {
             lent: None,
             puts_off_long: false,
             replication: Replication::default(),
+            thresholds: Thresholds::default(),
+            expiry: FieldExpiry::default(),
+            readings: Readings::default(),
         }
     }
 
@@ -142,23 +150,30 @@ impl Shard {
         if !reads && !self.make_index_room(request.hash, now) {
             return Response::OutOfMemory;
         }
-        let found = self.find_collection(request, now);
-        let value_type = call.function.value_type();
-        if found.is_some_and(|(_, head)| self.type_of(&head) != value_type) {
-            return Response::WrongType;
-        }
+        let (call, time) = &timed_call(call, now);
+        let (found, value_type) = match self.find_for(request, (call, &long), (*time, now)) {
+            Ok(found) => found,
+            Err(refusal) => return refusal,
+        };
         let mut collection = self.take_collection(found.map(|(_, head)| head), value_type);
         if !is_lent && self.collections.puts_off_long && call.allowance.is_limited() {
             long.pace = Pace::IfShort;
         }
-        long.begin_slice(found.is_some(), &mut self.scratch.answer);
+        long.begin_slice(found.is_some(), *time, &mut self.scratch.answer);
         let head = found.map(|(_, head)| head);
         if !long.has_changed {
             long.before = head.map(|head| head.version);
         }
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
-        let has_elements = collection.count() > 0;
+        let mut has_elements = collection.count() > 0;
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
+        self.collections.expiry.timed_call.clear();
+        if long.is_timed && (has_changed || long.has_changed) && !long.progress.is_paused() {
+            has_elements = self.end_timed_call(request, (call, &long), now);
+        }
+        if let (Some(rest), Some(head)) = (long.progress.rest.take(), &head) {
+            return self.begin_reading(head, rest, now);
+        }
         if long.has_changed && has_elements {
             self.mute_request();
         }
@@ -169,7 +184,8 @@ impl Shard {
         }
         long.end_slice(has_elements, has_changed, &mut self.scratch.answer);
         self.collections.replication.has_changed = long.has_changed;
-        if self.journal.is_some() {
+        // What the journal waits for during a read is the outcome of an earlier write.
+        if self.journal.is_some() && !reads {
             self.journal_slice(request, call, &long);
         }
         let answer = &self.scratch.answer;
@@ -184,6 +200,31 @@ impl Shard {
         Response::OverAllowance { value_bytes, request: &[] }
     }
 
+    /// The item that a command works on at `time`, if there is one, and its type.
+    #[inline]
+    fn find_for(
+        &mut self,
+        request: &Request<'_>,
+        (call, long): (&Call<'_>, &LongCall),
+        (time, now): (Instant, Instant),
+    ) -> Result<(Option<(Entry, Head)>, ValueType), Response<'static>> {
+        let (found, wanted) = (self.find_collection(request, now), call.function.value_type());
+        match found.map(|(_, head)| (self.type_of(&head), head)) {
+            Some((any, _)) if call.function == Function::Dump => Ok((found, any)),
+            Some((other, _)) if other != wanted => Err(match fault_of_count(call) {
+                Some(fault) => Response::Data(Data(fault)),
+                None => Response::WrongType,
+            }),
+            Some((ValueType::Hash, head))
+                if call.function.access() != Access::Read && !long.progress.is_paused() =>
+            {
+                self.check_time(&head, call, time)?;
+                Ok((self.unless_expired(request, found, (time, now)), wanted))
+            }
+            _ => Ok((found, wanted)),
+        }
+    }
+
     /// Runs a command, or a slice of it, on the collection of the item `head`. Returns whether that has changed.
     fn run_slice(
         &mut self,
@@ -194,12 +235,16 @@ impl Shard {
         now: Instant,
     ) -> bool {
         if let Some(head) = &head {
-            self.use_item(head, now);
+            if call.function != Function::HSweep {
+                self.use_item(head, now);
+            }
             self.guard(head);
         }
+        long.is_timed |= collection.is_timed() || call.function.sets_deadlines_of_fields();
         self.collections.commands += 1;
         self.collections.is_working = true;
-        let context = self.collection_context(long.pace, now);
+        let context = self.collection_context(long.pace, long.time);
+        let context = CollectionContext { sends_parts: long.sends_parts, ..context };
         let mut answer = std::mem::take(&mut self.scratch.answer);
         let mut chunks =
             Chunks { shard: self, owner: head.map_or(ItemRef(0), |head| head.item), now };
@@ -217,7 +262,7 @@ impl Shard {
 
     /// What the present command may use besides its collection.
     #[inline]
-    fn collection_context(&self, pace: Pace, _now: Instant) -> CollectionContext {
+    fn collection_context(&self, pace: Pace, now: Instant) -> CollectionContext {
         CollectionContext {
             seed: self.collections.seed,
             random: self.collections.seed
@@ -228,6 +273,10 @@ impl Shard {
                 .saturating_sub(16),
             answer_bytes_max: self.item_bytes_max as usize + ANSWER_EXCESS_BYTES,
             pace,
+            is_bounded: self.has_tombstones(),
+            sends_parts: false,
+            now,
+            thresholds: self.collections.thresholds,
         }
     }
 
@@ -262,65 +311,10 @@ impl Shard {
         self.find_settled(request, now).ok()
     }
 
-    /// Answers with a copy of a collection and its deadline; with nothing if there is none.
-    pub(super) fn copy_out(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        let found = self.find_settled(request, now).ok();
-        let mut answer = std::mem::take(&mut self.scratch.answer);
-        answer.clear();
-        match found.filter(|(_, head)| self.type_of(head) != ValueType::String) {
-            None => DataWriter(&mut answer).null(),
-            Some((_, head)) if head.value_bytes(self.slab.memory()) > COPIED_BYTES_MAX => {
-                answer.extend_from_slice(TOO_LARGE);
-            }
-            Some((_, head)) => {
-                let deadline = self.deadline_of(&head).as_millis();
-                let mut copy = deadline.to_le_bytes().to_vec();
-                let mut collection = self.take_collection(Some(head), self.type_of(&head));
-                collection.copy_to(&Chunks { shard: self, owner: head.item, now }, &mut copy);
-                DataWriter(&mut answer).bytes(&copy);
-                self.return_collection(request, found, collection, false, now);
-            }
-        }
-        self.scratch.answer = answer;
-        Response::Data(Data(&self.scratch.answer))
-    }
-
-    /// Stores a copy in the place of whatever there is.
-    pub(super) fn copy_in(
-        &mut self,
-        request: &Request<'_>,
-        call: &Call<'_>,
-        now: Instant,
-    ) -> Response<'_> {
-        if !self.make_index_room(request.hash, now) {
-            return Response::OutOfMemory;
-        }
-        let found = self.find_settled(request, now).ok();
-        let copy = { call.arguments }.next().expect("a copy");
-        let (deadline, copy) = copy.split_first_chunk().expect("it begins with its deadline");
-        if let Some((_, head)) = &found {
-            self.guard(head);
-        }
-        self.collections.is_working = true;
-        let mut chunks = Chunks { shard: self, owner: ItemRef(0), now };
-        let collection = Collection::from_copy(copy, &mut chunks);
-        self.collections.is_working = false;
-        if let Some((_, head)) = &found {
-            self.unguard(head);
-        }
-        let Some(collection) = collection else { return Response::OutOfMemory };
-        if let Some((entry, head)) = &found {
-            self.remove_found(request, *entry, head);
-        }
-        if !self.return_collection(request, None, Box::new(collection), true, now) {
-            return Response::OutOfMemory;
-        }
-        let deadline = Deadline::from_millis(u64::from_le_bytes(*deadline));
-        let (_, head) = self.find_settled(request, now).expect("it was just stored");
-        if deadline != self.deadline_of(&head) {
-            self.set_deadline(request.hash, &head, deadline, now);
-        }
-        Response::Stored { cas: head.version, value_bytes: 0 }
+    /// Whether the request's key has a live collection.
+    pub(super) fn has_collection(&mut self, request: &Request<'_>, now: Instant) -> bool {
+        let found = self.find_collection(request, now);
+        found.is_some_and(|(_, head)| self.type_of(&head) != ValueType::String)
     }
 
     /// The collection of an item, or an empty one.
@@ -351,6 +345,9 @@ impl Shard {
     ) -> bool {
         if has_changed && collection.count() > 0 {
             self.note_filled(request);
+        }
+        if has_changed && collection.is_timed() {
+            self.note_deadlines(request.hash, &collection, now);
         }
         self.count_changes((has_changed && collection.count() == 0).into());
         let head = found.map(|(_, head)| head);

@@ -38,8 +38,14 @@ impl Shard {
             return self.call_collection(request, call, now);
         }
         match call.function {
-            Function::CopyOut => return self.copy_out(request, now),
+            Function::CopyOut => return self.copy_out(request, call, now),
             Function::CopyIn => return self.copy_in(request, call, now),
+            Function::Dump if self.has_collection(request, now) => {
+                return self.call_collection(request, call, now);
+            }
+            Function::ReadOn => return self.read_on(call, now),
+            // A string needs no slices.
+            Function::Dump => drop(self.take_unfinished_call()),
             _ => {}
         }
         let reads = call.function.access() == Access::Read;

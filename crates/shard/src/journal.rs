@@ -218,20 +218,27 @@ impl Shard {
         before: Option<u64>,
     ) {
         let answer = std::mem::take(&mut self.scratch.answer);
-        if let Some(call) = Self::repeatable(call, &answer) {
+        let timed = std::mem::take(&mut self.collections.expiry.timed_call);
+        if let Some(call) = Self::repeatable(call, &answer, &timed) {
             self.journal_amendment(request, Some(call), before);
         }
-        self.scratch.answer = answer;
+        (self.scratch.answer, self.collections.expiry.timed_call) = (answer, timed);
     }
 
     /// The call that does to any copy of a collection what `call` has done with this `answer`; `None` if it failed.
-    pub(super) fn repeatable<'c>(call: &Call<'c>, answer: &'c [u8]) -> Option<Call<'c>> {
+    /// `timed` has it with its time, if it depends on that.
+    pub(super) fn repeatable<'c>(
+        call: &Call<'c>,
+        answer: &'c [u8],
+        timed: &'c [u8],
+    ) -> Option<Call<'c>> {
         if answer.starts_with(b"-") {
             return None;
         }
         Some(match call.function {
             // What it has drawn by chance is in its answer.
             Function::SPop => Call::new(Function::SRem, strings_in(answer)),
+            _ if !timed.is_empty() => Call::new(Function::HAt, Arguments(timed)),
             function => Call::new(function, call.arguments),
         })
     }

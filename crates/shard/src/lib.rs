@@ -70,6 +70,7 @@ pub use loading::LoadOutcome;
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};
 pub use region::Region;
+pub use ringlane_collections::Thresholds;
 pub use saving::{CollectionState, RemovalsLost};
 pub use sizes::{SizedItem, Usage, UsageByType};
 pub use staged_allocation::Staging;

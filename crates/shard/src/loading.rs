@@ -215,13 +215,5 @@ pub(super) fn adding_call(value_type: ValueType, content: &[u8]) -> (Function, V
             _ => writer.bytes(string),
         }
     }
-    let function = match value_type {
-        ValueType::List => Function::RPush,
-        ValueType::Stream => Function::XLoad,
-        ValueType::Set => Function::SAdd,
-        ValueType::Hash => Function::HSet,
-        ValueType::SortedSet => Function::ZAdd,
-        ValueType::String => unreachable!("a string is no collection"),
-    };
-    (function, arguments)
+    (ringlane_collections::adding_function(value_type), arguments)
 }

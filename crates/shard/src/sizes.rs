@@ -95,7 +95,9 @@ impl Shard {
         let memory = self.slab.memory();
         match head.chain(memory) {
             _ if self.type_of(head) == ValueType::String => 1,
-            None => Collection::packed_count(&memory[head.value_offset(memory)..]),
+            None => Collection::packed_count(
+                &memory[head.value_offset(memory)..][..head.value_bytes(memory)],
+            ),
             Some(chain) => {
                 self.chains[chain as usize].collection.as_ref().map_or(0, |large| large.count())
             }

@@ -3,6 +3,7 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+pub mod collection_model;
 #[cfg(test)]
 mod eviction;
 pub mod linearizability;

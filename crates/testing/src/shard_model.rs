@@ -7,6 +7,7 @@
 
 mod run;
 
+pub(crate) use run::Input;
 pub use run::{run, run_colliding};
 
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value};

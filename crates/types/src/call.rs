@@ -42,6 +42,7 @@ impl<'b> Call<'b> {
             | Function::BitCount
             | Function::BitPos
             | Function::Digest
+            | Function::Dump
             | Function::PfCount
             | Function::GetRange
             | Function::DelIfEq
@@ -84,7 +85,8 @@ impl<'b> Call<'b> {
             || (self.function.value_type() != ValueType::String && self.has_many_arguments())
             || matches!(
                 self.function,
-                LInsert
+                Dump | HRandField
+                    | LInsert
                     | LRem
                     | LTrim
                     | XTrim
@@ -136,6 +138,11 @@ impl Function {
             230..240 => ValueType::Stream,
             _ => ValueType::String,
         }
+    }
+
+    /// Whether it is HEXPIRE or its like.
+    pub const fn sets_deadlines_of_fields(self) -> bool {
+        matches!(self, Self::HExpire | Self::HPExpire | Self::HExpireAt | Self::HPExpireAt)
     }
 
     /// Whether the answer to a change may hold the whole old value, which the requester must have room
@@ -191,6 +198,10 @@ functions! {
     CopyIn = 21, Write;
     /// Performs several requests as one, in a cluster. Its arguments are [steps](crate::transaction).
     Transaction = 22, Write;
+    /// Returns a value of any type for RESTORE, or a piece of a collection.
+    Dump = 23, Read;
+    /// Returns the next part of a long answer.
+    ReadOn = 24, Read;
     /// Counts the replicas that hold the latest write, in a cluster.
     Census = 31, Read;
     /// Adds to the beginning of a list.
@@ -253,6 +264,30 @@ functions! {
     HRandField = 78, Read;
     /// Returns some fields of a hash and where to go on.
     HScan = 79, Read;
+    /// Has fields of a hash expire in some seconds.
+    HExpire = 80, Write;
+    /// The same in milliseconds.
+    HPExpire = 81, Write;
+    /// The same at a second.
+    HExpireAt = 82, Write;
+    /// The same at a millisecond.
+    HPExpireAt = 83, Write;
+    /// Returns in how many seconds fields of a hash expire.
+    HTtl = 84, Read;
+    /// The same in milliseconds.
+    HPTtl = 85, Read;
+    /// Returns at which second fields of a hash expire.
+    HExpireTime = 86, Read;
+    /// The same in milliseconds.
+    HPExpireTime = 87, Read;
+    /// Removes the deadlines of fields of a hash.
+    HPersist = 88, Write;
+    /// Removes some fields of a hash that have expired.
+    HSweep = 89, Write;
+    /// Stores fields of a hash with their deadlines, as a snapshot has them.
+    HLoad = 90, Write;
+    /// Does what another function would have done to a hash at a certain time.
+    HAt = 91, Write;
     /// Adds members to a set.
     SAdd = 96, Write;
     /// Removes members of a set.

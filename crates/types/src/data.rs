@@ -33,7 +33,14 @@ pub enum DataItem<'s> {
     Set(usize),
 }
 
-impl Data<'_> {
+impl<'s> Data<'s> {
+    /// If it is only a part of an answer: its items, and the number by which
+    /// [`ReadOn`](crate::call::Function::ReadOn) gets the next one, unless it is the last.
+    pub fn part(self) -> Option<(Data<'s>, Option<u64>)> {
+        let (number, items) = self.0.strip_prefix(b"@")?.split_first_chunk()?;
+        Some((Data(items), Some(u64::from_le_bytes(*number)).filter(|number| *number > 0)))
+    }
+
     /// Whether it is an error.
     #[inline]
     pub fn is_error(&self) -> bool {
@@ -110,8 +117,24 @@ impl DataWriter<'_> {
     }
 
     /// A byte string.
+    #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
-        self.bytes_of(bytes.len(), std::iter::once(bytes));
+        // Most are short, and come by the hundred.
+        match bytes.len() as u8 {
+            _ if bytes.len() >= 100 => self.begin_bytes(bytes.len()),
+            length @ ..10 => self.0.extend_from_slice(&[b'$', b'0' + length, b'\r', b'\n']),
+            length => {
+                self.0.extend_from_slice(&[
+                    b'$',
+                    b'0' + length / 10,
+                    b'0' + length % 10,
+                    b'\r',
+                    b'\n',
+                ]);
+            }
+        }
+        self.0.extend_from_slice(bytes);
+        self.0.extend_from_slice(b"\r\n");
     }
 
     /// A byte string of `length` bytes in several parts.
@@ -141,6 +164,12 @@ impl DataWriter<'_> {
         self.line(b'~', itoa::Buffer::new().format(count).as_bytes());
     }
 
+    /// Makes what has been written a [part](Data::part).
+    pub fn make_part(&mut self, next: Option<u64>) {
+        self.0.splice(..0, [b'@'].into_iter().chain(next.unwrap_or(0).to_le_bytes()));
+    }
+
+    #[inline]
     fn line(&mut self, kind: u8, text: &[u8]) {
         debug_assert!(!text.contains(&b'\r') && !text.contains(&b'\n'), "one line only");
         self.0.push(kind);

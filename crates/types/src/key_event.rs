@@ -67,6 +67,12 @@ events! {
     HSet = "hset", 'h';
     /// Some of its fields were removed.
     HDel = "hdel", 'h';
+    /// Some of its fields have other deadlines.
+    HExpire = "hexpire", 'h';
+    /// Some of its fields have no deadlines any more.
+    HPersist = "hpersist", 'h';
+    /// The deadlines of some of its fields have passed.
+    HExpired = "hexpired", 'h';
     /// The number in one of its fields has changed.
     HIncrBy = "hincrby", 'h';
     /// The decimal number in one of its fields has changed.
@@ -135,6 +141,8 @@ events! {
     MoveTo = "move_to", 'g';
     /// It has a copy of another key's value.
     CopyTo = "copy_to", 'g';
+    /// It has a collection that was dumped.
+    Restore = "restore", 'g';
     /// Its deadline has passed.
     Expired = "expired", 'x';
     /// Others needed its memory.
@@ -169,6 +177,10 @@ impl KeyEvent {
                 Function::LRem => Self::LRem,
                 Function::LTrim => Self::LTrim,
                 Function::HDel => Self::HDel,
+                Function::HExpire | Function::HExpireAt => Self::HExpire,
+                Function::HPExpire | Function::HPExpireAt => Self::HExpire,
+                Function::HPersist => Self::HPersist,
+                Function::HSweep => Self::HExpired,
                 Function::HIncrBy => Self::HIncrBy,
                 Function::HIncrByFloat => Self::HIncrByFloat,
                 Function::SAdd => Self::SAdd,

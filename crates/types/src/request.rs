@@ -103,10 +103,11 @@ impl Operation<'_> {
         matches!(self, Operation::Call(call) if call.function != Function::GetDel)
     }
 
-    /// Whether it is a command on a list, set, hash or sorted set.
+    /// Whether it is a command on a list, set, hash or sorted set, or may turn out to be one.
     #[inline]
     pub fn is_on_collection(&self) -> bool {
-        matches!(self, Operation::Call(call) if call.function.value_type() != crate::ValueType::String)
+        matches!(self, Operation::Call(call) if call.function.value_type() != crate::ValueType::String
+            || matches!(call.function, Function::Dump | Function::ReadOn))
     }
 
     /// The longest value that its answer may bring; `None` if that is always short.

@@ -4,6 +4,7 @@
 
 use super::{Assignment, LiveSetting, shortened};
 use crate::config::LogLevel;
+use crate::config::thresholds::OLD_NAMES;
 use crate::config::values::{by_name, printable};
 use ringlane_protocol::resp::SLOW_LOG_ENTRIES_MAX;
 use ringlane_types::call::{Arguments, integer};
@@ -65,7 +66,9 @@ fn translate(name: &str, value: &str) -> Result<Assignment, String> {
         Some(number) if (least..=most).contains(&number) => Ok(number.to_string()),
         Some(_) => Err(format!("argument must be between {least} and {most} inclusive")),
     };
+    let name = OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| new);
     let (name, value) = match name {
+        "list-max-listpack-size" => (name, number(i32::MIN.into(), i32::MAX.into())?),
         "maxmemory" => {
             let bytes = memory_size(value.as_bytes()).ok_or("argument must be a memory value")?;
             ("memory", format!("{bytes}B"))

@@ -5,9 +5,12 @@ use crate::server::agenda::Agenda;
 use crate::server::connection_table::ConnectionTable;
 use crate::server::core_message::{CensusMessage, CoreMessage, ReplyTo};
 use crate::server::mesh::Mesh;
+use ringlane_engine::LoneAnswer;
 use ringlane_engine::Monitor;
 use ringlane_protocol::command_stats::Failure;
+use ringlane_protocol::pipeline::AnswerPart;
 use ringlane_protocol::pipeline::Completion;
+use ringlane_types::data::Data;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -18,6 +21,27 @@ impl CoreState {
         show(self.engine.monitor(), connections, to, response);
         let failure = complete(connections, spare_outputs, (agenda, waiting), to, response, *now);
         self.engine.commands.end(failure);
+    }
+
+    /// Handles what a long command has brought home.
+    pub(super) fn complete_lone(&mut self, to: ReplyTo, answer: LoneAnswer<'_>) {
+        let part = match answer {
+            LoneAnswer::Whole(response) => return self.complete(to, response),
+            LoneAnswer::Part(part) => *part,
+            LoneAnswer::Broken => AnswerPart { data: Data(b""), is_first: false, next: None },
+        };
+        let Self { connections, spare_outputs, agenda, waiting, now, .. } = self;
+        if part.is_first {
+            show(self.engine.monitor(), connections, to, &Response::Data(part.data));
+        }
+        let Some(connection) = connections.named(to.token) else { return };
+        connection.out.ensure_buffer(spare_outputs);
+        connection.session.pipeline.complete_part(&part, *now, &mut connection.out);
+        if matches!(answer, LoneAnswer::Broken) {
+            connection.abort();
+        }
+        waiting.list(connection);
+        agenda.mark_dirty(connection);
     }
 
     /// Distributes the answers of other nodes among the cores whose clients have asked. Returns the epoch

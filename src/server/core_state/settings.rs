@@ -26,6 +26,7 @@ impl CoreState {
         assert!(is_possible, "the limit was checked");
         engine.shard.set_eviction(new.eviction, new.lfu);
         engine.shard.set_items_max(new.core_items_max(core));
+        engine.shard.set_thresholds(new.thresholds);
         engine.set_default_ttl(new.default_ttl);
         self.node.scripts.iter().for_each(|it| it.set_busy_after(new.scripts.busy_after));
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };

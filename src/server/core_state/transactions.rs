@@ -37,7 +37,7 @@ impl CoreState {
                 connection.session.is_lone_away = false;
             }
             let (to, databases) = (ReplyTo { token, sequence }, *self.engine.databases());
-            return transaction.answer_lone(databases, |response| self.complete(to, response));
+            return transaction.answer_lone(databases, |answer| self.complete_lone(to, answer));
         }
         if let flushes @ 1.. = transaction.flushes() {
             self.counters.cmd_flush += flushes as u64;

@@ -1,8 +1,7 @@
 //! Blocks that are full are divided, and nearly empty ones joined.
 
-use super::{BLOCK_BYTES, Cursor, Sequence, hash};
+use super::{BLOCK_BYTES, Cursor, Sequence};
 use crate::blocks::{Block, Place};
-use crate::layout::text;
 use crate::memory::{BlockId, Memory, NoMemory};
 
 impl Sequence {
@@ -38,7 +37,7 @@ impl Sequence {
             self.label_new(place, memory);
             return Ok(Cursor { place, at: 0 });
         }
-        self.halve(cursor, memory)
+        self.share(cursor, more, memory).map_or_else(|| self.halve(cursor, memory), Ok)
     }
 
     /// Divides a block of a list or ranking. Returns where the cursor is now.
@@ -88,12 +87,9 @@ impl Sequence {
         if widens(&block, more) {
             return self.widen(place, used + more, memory);
         }
-        let all = memory.bytes(block.id)[..used].to_vec();
-        let (mut elements, mut at) = (Vec::new(), 0);
-        while at < used {
-            let end = at + self.layout.element_bytes(&all[at..]);
-            elements.push((hash(text(&all[at..]), seed), at..end));
-            at = end;
+        let elements = self.hashes_of(place, seed, memory);
+        if self.share_hashed((place, &elements), more, memory) {
+            return Ok(());
         }
         let mut hashes: Vec<u64> = elements.iter().map(|(hash, _)| *hash).chain([new]).collect();
         hashes.sort_unstable();
@@ -103,22 +99,22 @@ impl Sequence {
             // They cannot be told apart.
             return self.widen(place, used + more, memory);
         };
-        let gather = |goes: bool| {
-            let chosen = elements.iter().filter(|(hash, _)| (*hash >= border) == goes);
-            let bytes = chosen.clone().flat_map(|(_, range)| &all[range.clone()]).copied();
-            (chosen.count() as u32, bytes.collect::<Vec<u8>>())
-        };
-        let ((stay, staying), (go, going)) = (gather(false), gather(true));
-        let id = memory.allocate(BLOCK_BYTES.max(going.len())).ok_or(NoMemory)?;
-        memory.bytes_mut(id)[..going.len()].copy_from_slice(&going);
-        memory.bytes_mut(block.id)[..staying.len()].copy_from_slice(&staying);
-        self.blocks
-            .update(place, |block| (block.count, block.bytes) = (stay, staying.len() as u32));
-        let block = Block { id, count: go, bytes: going.len() as u32, order: border };
-        self.label(place, memory);
-        let behind = self.blocks.insert(place, false, block);
-        self.label(behind, memory);
+        let going = elements.iter().filter(|it| it.0 >= border).map(|it| it.1).sum();
+        let id = memory.allocate(BLOCK_BYTES.max(going)).ok_or(NoMemory)?;
+        let behind =
+            self.blocks.insert(place, false, Block { id, count: 0, bytes: 0, order: border });
+        let place = self.blocks.previous(behind).expect("the first half");
+        self.move_hashed((place, &elements), behind, |hash| hash >= border, memory);
         Ok(())
+    }
+
+    /// Number of the elements in the first or last block, and at least one.
+    pub(crate) fn count_at_end(&self, is_last: bool) -> usize {
+        if self.is_packed() {
+            return self.packed_count;
+        }
+        let place = if is_last { self.blocks.last() } else { Place::default() };
+        self.blocks.get(place).count.max(1) as usize
     }
 
     /// Moves a block to a larger one.

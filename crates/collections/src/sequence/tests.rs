@@ -95,12 +95,13 @@ proptest! {
         for (value, name) in steps {
             let (value, name) = (f64::from(value % 9), format!("{:03}", name % 900).into_bytes());
             let order = crate::layout::score_order(value);
-            let (rank, cursor) = sequence.rank(
+            let (within, cursor) = sequence.locate(
                 &memory,
                 |block| (block != order).then_some(block < order),
                 |element| compare((score(element), text(&element[8..])), (value, &name)).is_lt(),
             );
             let there = naive.partition_point(|(other, text)| compare((*other, text), (value, &name)).is_lt());
+            let rank = sequence.count_before(cursor) + within;
             prop_assert_eq!(rank, there);
             if naive.get(there).is_some_and(|other| *other == (value, name.clone())) {
                 sequence.remove_range(rank, 1, &mut memory);
@@ -142,7 +143,7 @@ fn nothing_is_lost_without_memory() {
 
 #[test]
 fn blocks_are_well_filled() {
-    for (is_random, least) in [(false, 0.95), (true, 0.60)] {
+    for (is_random, least) in [(false, 0.95), (true, 0.80)] {
         let (mut memory, mut sequence) = (Heap::default(), Sequence::new(Layout::Listed));
         let mut random = 1usize;
         for _ in 0..50_000 {

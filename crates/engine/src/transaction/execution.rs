@@ -6,6 +6,7 @@
 use std::mem;
 
 mod answers;
+mod copying;
 mod dependent;
 mod planning;
 mod scripting;
@@ -348,6 +349,9 @@ impl Engine {
                     }
                 }
                 Stage::Away => break Stop::HeldBack,
+                Stage::Answering(done) if done.needs_pieces() => {
+                    self.plan_copying(&mut execution, outbox);
+                }
                 Stage::Answering(_) => {
                     let stop = match execution.form.is_answered() {
                         true => self.write_answers(&mut execution, session, context, out, outbox),

@@ -3,16 +3,39 @@
 //!
 //! Only its shard can tell that it is long, and hands it back. It waits until it is the oldest of its connection,
 //! which therefore has one on its way at most. Unlike EXEC it keeps its place in the pipeline.
+//!
+//! A long answer comes back in parts. Each one leaves a request for the next in that place, which is sent off in the
+//! same way when the client has read enough.
 
 use super::{OWN, Transaction, Verdict, decoded};
 use crate::defer::encoded;
 use crate::{Engine, Outbox, Session};
-use ringlane_protocol::pipeline::{Allowed, Claim};
+use ringlane_protocol::ReplyForm;
+use ringlane_protocol::pipeline::{Allowed, AnswerPart, Claim};
 use ringlane_types::DatabaseMap;
+use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
-use ringlane_types::request::{NEEDS_SLICES, Response};
+use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
+
+/// The room that is set aside for a part.
+const PART_BYTES: u32 = 64 << 10;
+
+/// What a lone request brings home.
+#[derive(Clone, Copy, Debug)]
+pub enum LoneAnswer<'a> {
+    /// Its response, as if it came from another core.
+    Whole(&'a Response<'a>),
+    /// A part of that.
+    Part(&'a AnswerPart<'a>),
+    /// The rest of its answer is lost, so its connection cannot go on.
+    Broken,
+}
+
+fn reads_on(request: &Request<'_>) -> bool {
+    matches!(request.operation, Operation::Call(call) if call.function == Function::ReadOn)
+}
 
 impl Engine {
     /// Sends off the oldest request of a connection, which needs slices. False if there is no room for it yet.
@@ -32,7 +55,7 @@ impl Engine {
         let (sequence, deferred) =
             session.pipeline.undefer(0, Allowed { bytes, reserved, alone: true }, true);
         let mut request = codec::decode_request(&deferred.request).expect(OWN);
-        if self.owner(&request) == self.config.core {
+        if self.owner(&request) == self.config.core && !reads_on(&request) {
             self.note_awaited(sequence, &request);
         }
         let database = self.databases().shown(request.hash.database());
@@ -40,6 +63,8 @@ impl Engine {
             KeyHash::of_key(Key { database, bytes: request.key }, &self.config.hash_secret);
         let mut transaction = Box::new(Transaction::new(outbox.asker(sequence), false));
         transaction.is_lone = true;
+        transaction.takes_parts =
+            matches!(deferred.form(), ReplyForm::Resp(form) if form.is_answered());
         transaction.push(self.owner(&request), &request);
         transaction.start(bytes as usize);
         assert!(!std::mem::replace(&mut session.is_lone_away, true), "one at a time");
@@ -54,21 +79,40 @@ impl Transaction {
         self.is_lone
     }
 
-    /// Passes on the answer of one that has come home, as if it came from another core.
-    pub fn answer_lone(&mut self, databases: DatabaseMap, answer: impl FnOnce(&Response<'_>)) {
+    /// Passes on the answer of one that has come home.
+    pub fn answer_lone(&mut self, databases: DatabaseMap, answer: impl FnOnce(LoneAnswer<'_>)) {
         assert!(self.is_lone && self.is_done());
-        if self.has_failed() {
-            return answer(&codec::decode_response(&self.failure).expect(OWN));
-        }
+        let (message, _) = self.parts[0].requests.at(0).expect("its only request");
+        let request = decoded(message, &databases);
+        let is_first = !reads_on(&request);
         let Verdict::NeedsRoom(bytes) = self.verdict else {
-            return answer(&self.next_answer(self.parts[0].core));
+            let message = match self.has_failed() {
+                true => &self.failure,
+                false => self.parts[0].answers.at(0).expect("it was performed").0,
+            };
+            let response = codec::decode_response(message).expect(OWN);
+            let part = if let Response::Data(data) = response { data.part() } else { None };
+            let Some((data, number)) = part else {
+                return answer(if is_first {
+                    LoneAnswer::Whole(&response)
+                } else {
+                    LoneAnswer::Broken
+                });
+            };
+            let next = number.map(|number| {
+                let mut list = Vec::new();
+                Arguments::push(&mut list, number.to_string().as_bytes());
+                let operation = Operation::Call(Call::new(Function::ReadOn, Arguments(&list)));
+                encoded(&Request { operation, ..request })
+            });
+            let next = next.as_deref().map(|request| (request, PART_BYTES | NEEDS_SLICES));
+            return answer(LoneAnswer::Part(&AnswerPart { data, is_first, next }));
         };
         // A little more, since the collection may grow meanwhile, or other elements be drawn.
         let value_bytes = (bytes + bytes / 8) as u32 | NEEDS_SLICES;
-        let (message, _) = self.parts[0].requests.at(0).expect("its only request");
-        answer(&Response::OverAllowance {
+        answer(LoneAnswer::Whole(&Response::OverAllowance {
             value_bytes,
-            request: &encoded(&decoded(message, &databases)),
-        });
+            request: &encoded(&request),
+        }));
     }
 }

@@ -51,7 +51,11 @@ impl Engine {
                     transaction.script.as_mut().and_then(|it| Some((it, scripted.link(*number)?)));
                 if link.is_none() && request.operation.is_on_collection() {
                     // A short transaction has no locks, so it cannot pause.
-                    let new = if is_short { LongCall::default } else { LongCall::sliced };
+                    let new = match (is_short, transaction.takes_parts) {
+                        (true, _) => LongCall::default,
+                        (false, true) => LongCall::in_parts,
+                        (false, false) => LongCall::sliced,
+                    };
                     self.shard.lend_call(unfinished.take().unwrap_or_else(new));
                 }
                 if let Some((script, link)) = link {

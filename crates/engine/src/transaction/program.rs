@@ -219,9 +219,21 @@ impl Engine {
         keys: impl Iterator<Item = &'k [u8]>,
         database: Database,
     ) {
+        let keys = keys.map(|bytes| Key { database, bytes });
+        self.plan_program_across(transaction, (program, needs), keys, database);
+    }
+
+    /// The same for keys of any databases.
+    pub(super) fn plan_program_across<'k>(
+        &self,
+        transaction: &mut Transaction,
+        (program, needs): (Box<dyn Program>, ProgramNeeds),
+        keys: impl Iterator<Item = Key<'k>>,
+        database: Database,
+    ) {
         let databases = transaction.begin_stage().databases;
-        let claim = |bytes: &[u8]| {
-            let hash = self.hash_among(&databases, Key { database, bytes });
+        let claim = |key: Key<'_>| {
+            let (hash, bytes) = (self.hash_among(&databases, key), key.bytes);
             let request = Request { key: bytes, hash, operation: Operation::Get(Get::INSPECT) };
             let part = transaction.part(self.owner(&request));
             let number = part.requests.count();

@@ -18,7 +18,7 @@ use ringlane_types::call::{Arguments, Call, CommonForm, Function};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataItem, DataWriter};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::KEY_BYTES_MAX;
+use ringlane_types::key::{KEY_BYTES_MAX, Key};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{
     Body, Delete, Get, Hit, Operation, Request, Response, Store, StoreMode, Value,
@@ -51,6 +51,8 @@ pub(super) struct Transfer {
     outcome: TransferOutcome,
     /// What answers it instead, encoded: a store that has failed, or what is stored nowhere.
     response: Option<Vec<u8>>,
+    /// Nothing was done: the source is a collection that is too large to be copied at once.
+    needs_pieces: bool,
     /// What was computed counts as this many requests.
     pub(super) work: u32,
 }
@@ -80,6 +82,7 @@ impl Transfer {
             is_planned: false,
             outcome: TransferOutcome::NoSource,
             response: None,
+            needs_pieces: false,
             work: 0,
         }
     }
@@ -88,6 +91,13 @@ impl Transfer {
     pub(super) fn outcome(&self) -> Result<TransferOutcome, Response<'_>> {
         let response = self.response.as_deref();
         response.map_or(Ok(self.outcome), |it| Err(codec::decode_response(it).expect(OWN)))
+    }
+
+    /// Where one value is stored as it is, whether it moves there, and whether it replaces another.
+    pub(super) fn copied_to(&self) -> (Key<'_>, (bool, bool)) {
+        let TransferKind::Value { moves, replaces } = self.kind else { panic!("it computes") };
+        let target = self.target.as_ref().expect(TARGET);
+        (Key { database: target.hash.database(), bytes: &target.key }, (moves, replaces))
     }
 
     fn respond(&mut self, response: &Response<'_>) {
@@ -140,8 +150,8 @@ impl Transaction {
         let transfer = self.transfer.as_mut().expect("only these read values");
         transfer.sources.push(core);
         if matches!(transfer.kind, TransferKind::Value { .. }) {
-            // If the value is no string.
-            let copy = Operation::Call(Call::new(Function::CopyOut, Arguments(b"")));
+            // If the value is no string, and short.
+            let copy = Operation::Call(Call::new(Function::CopyOut, Arguments(b"$5\r\nSHORT\r\n")));
             self.push(core, &Request { key, hash, operation: copy });
         }
     }
@@ -185,6 +195,11 @@ impl Transaction {
             Some(Response::NotStored) => TransferOutcome::Taken,
             Some(_) => TransferOutcome::Stored(0),
         };
+    }
+
+    /// Whether it is a transfer that has left a large collection to a program.
+    pub(super) fn needs_pieces(&self) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| transfer.needs_pieces)
     }
 
     /// Whether a transfer is answered by something else than its outcome.
@@ -305,6 +320,7 @@ impl Transaction {
                 Arguments::push(&mut list, copy);
                 Operation::Call(Call::new(Function::CopyIn, Arguments(&list)))
             }
+            (_, Some(DataItem::Integer(_))) => return transfer.needs_pieces = true,
             _ => return transfer.respond(&Response::Data(Data(&copy))),
         };
         let target = transfer.target.as_ref().expect(TARGET);

@@ -1,9 +1,12 @@
 //! What answers a request that has waited.
 
+use super::Pipeline;
 use crate::command_stats::Failure;
 use crate::gather::{Outcome, outcome};
+use crate::resp::{encode_data, encode_further_part};
 use crate::text::bad_data_chunk;
 use crate::{Answer, Output, Reply, ReplyForm, encode};
+use ringlane_types::data::Data;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -16,6 +19,36 @@ pub enum Completion<'r> {
     BadDataChunk,
     /// The node: this writes the answer.
     Custom(&'r dyn Fn(&Reply<'_>, &mut dyn Output)),
+}
+
+/// A part of a long answer to a client of Redis.
+#[derive(Clone, Copy, Debug)]
+pub struct AnswerPart<'p> {
+    /// Its items.
+    pub data: Data<'p>,
+    /// It begins the answer.
+    pub is_first: bool,
+    /// The request for the next part, as the codec writes it, and the length with which that is deferred.
+    pub next: Option<(&'p [u8], u32)>,
+}
+
+impl Pipeline {
+    /// Writes a part of the answer to the oldest request. Until the last one that stays, so that nothing comes between.
+    #[cold]
+    pub fn complete_part(&mut self, part: &AnswerPart<'_>, now: Instant, out: &mut impl Output) {
+        let ReplyForm::Resp(form) = self.slots[0].reply(&self.bytes[self.start as usize..]).form
+        else {
+            unreachable!("only Redis has answers in parts");
+        };
+        match part.is_first {
+            true => encode_data(form, &part.data, out),
+            false => encode_further_part(form, part.data, out),
+        }
+        match part.next {
+            Some((request, value_bytes)) => self.put_off(0, value_bytes, request),
+            None => _ = self.complete_first(Completion::Custom(&|_, _| ()), now, out),
+        }
+    }
 }
 
 impl Completion<'_> {

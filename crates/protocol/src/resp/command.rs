@@ -291,7 +291,7 @@ commands! {
     /// Moves a key to another database unless it exists there.
     Move b"MOVE" 3 "KEY DATABASE", Write, Keys::FIRST, Each, WRITE_KEY;
     /// Returns a value with what belongs to it, for RESTORE.
-    Dump b"DUMP" 2 "KEY", Read, Keys::FIRST, Each, SCAN;
+    Dump b"DUMP" 2 "KEY", Read, Keys::FIRST, Each, SCAN => Dump;
     /// Stores what DUMP has returned.
     Restore b"RESTORE" -4 "KEY MILLISECONDS PAYLOAD [REPLACE] [ABSTTL] [IDLETIME SECONDS] [FREQ NUMBER]", Write, Keys::FIRST, Each, RESTORE;
     /// Returns the type of a value.
@@ -499,6 +499,24 @@ commands! {
     HIncrByFloat b"HINCRBYFLOAT" 4 "KEY FIELD NUMBER", Write, Keys::FIRST, Each, WRITE_HASH => HIncrByFloat;
     /// Returns random fields of a hash.
     HRandField b"HRANDFIELD" -2 "KEY [COUNT [WITHVALUES]]", Read, Keys::FIRST, Each, READ_HASH => HRandField;
+    /// Sets the TTL of fields of a hash in seconds.
+    HExpire b"HEXPIRE" -6 "KEY SECONDS [NX|XX|GT|LT] FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HExpire;
+    /// Sets the TTL of fields of a hash in milliseconds.
+    HPExpire b"HPEXPIRE" -6 "KEY MILLISECONDS [NX|XX|GT|LT] FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HPExpire;
+    /// Sets when fields of a hash expire, as a Unix time in seconds.
+    HExpireAt b"HEXPIREAT" -6 "KEY SECOND [NX|XX|GT|LT] FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HExpireAt;
+    /// Sets when fields of a hash expire, as a Unix time in milliseconds.
+    HPExpireAt b"HPEXPIREAT" -6 "KEY MILLISECOND [NX|XX|GT|LT] FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HPExpireAt;
+    /// Removes the TTL of fields of a hash.
+    HPersist b"HPERSIST" -5 "KEY FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HPersist;
+    /// Returns the remaining TTL of fields of a hash in seconds.
+    HTtl b"HTTL" -5 "KEY FIELDS COUNT FIELD...", Read, Keys::FIRST, Each, READ_HASH => HTtl;
+    /// Returns the remaining TTL of fields of a hash in milliseconds.
+    HPTtl b"HPTTL" -5 "KEY FIELDS COUNT FIELD...", Read, Keys::FIRST, Each, READ_HASH => HPTtl;
+    /// Returns when fields of a hash expire, as a Unix time in seconds.
+    HExpireTime b"HEXPIRETIME" -5 "KEY FIELDS COUNT FIELD...", Read, Keys::FIRST, Each, READ_HASH => HExpireTime;
+    /// Returns when fields of a hash expire, as a Unix time in milliseconds.
+    HPExpireTime b"HPEXPIRETIME" -5 "KEY FIELDS COUNT FIELD...", Read, Keys::FIRST, Each, READ_HASH => HPExpireTime;
     /// Iterates over the fields of a hash.
     HScan b"HSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER] [NOVALUES]", Read, Keys::FIRST, Each, READ_HASH => HScan;
     /// Adds members to a set.

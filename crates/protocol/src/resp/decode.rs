@@ -418,7 +418,9 @@ impl RespDecoder {
     ) -> bool {
         let is_collected = self.mode == Mode::Collecting;
         let is_kept = is_collected || matches!(command, RespCommand::MSetNx | RespCommand::Watch);
-        words.count > WORDS_AT_ONCE_MAX && (is_collected || !command.asks_key_by_key())
+        // A place has three words.
+        let words_max = WORDS_AT_ONCE_MAX * if command == RespCommand::GeoAdd { 4 } else { 1 };
+        words.count > words_max && (is_collected || !command.asks_key_by_key())
             || is_kept && bytes > context.limits.command_bytes_max()
     }
 
@@ -514,7 +516,7 @@ impl RespDecoder {
         };
         let form = RespForm::new(call.command, call.version3).of_call(call.arguments);
         if call.command == RespCommand::Dump {
-            // The hash of a whole value is computed as it is answered. A byte stays for the pause.
+            // The hash of a whole value is computed for its answer. A byte stays for the pause.
             self.facts.set(Facts::PAUSES, true);
             call.consumed -= 1;
         }

@@ -1,10 +1,10 @@
 //! Responses to answers.
 
-use super::dump::{DUMPED_BYTES_MAX, TAIL_BYTES, tail};
 use super::{LISTED, RespCommand, RespForm};
 use crate::gather::{Failure, Gathered};
 use crate::line_buffer::LineBuffer;
 use crate::{AdminAnswer, Output, Reply};
+use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
 use ringlane_types::data::{Data, DataItem, DataWriter};
 use ringlane_types::request::{Hit, Response};
@@ -77,7 +77,6 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
     };
     match *response {
         Response::Hit(hit) => match form.command {
-            Dump => dump(&hit, out),
             ObjectIdleTime => number(b":", hit.idle_seconds.into(), out),
             MemoryUsage => number(b":", hit.item_bytes.into(), out),
             Ttl | PTtl | ExpireTime | PExpireTime => {
@@ -86,7 +85,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
             _ => number(b":", 1, out),
         },
         Response::Miss | Response::NotFound => match form.command {
-            Get | MGet | GetDel | GetEx | GetSet | ObjectIdleTime | MemoryUsage | Dump => {
+            Get | MGet | GetDel | GetEx | GetSet | ObjectIdleTime | MemoryUsage => {
                 null(form, out);
             }
             _ => number(b":", missing, out),
@@ -128,16 +127,6 @@ fn wrong_type(form: RespForm, out: &mut impl Output) {
     } else {
         error("WRONGTYPE Operation against a key holding the wrong kind of value", out);
     }
-}
-
-fn dump(hit: &Hit<'_>, out: &mut impl Output) {
-    if hit.value_bytes as usize > DUMPED_BYTES_MAX {
-        return error("ERR values of more than 4 MiB cannot be dumped", out);
-    }
-    number(b"$", i64::from(hit.value_bytes) + TAIL_BYTES as i64, out);
-    out.value(&hit.value, hit.item);
-    out.bytes(tail(&hit.value, hit.flags).as_bytes());
-    out.bytes(b"\r\n");
 }
 
 /// What TTL and its like answer for an item with this deadline.
@@ -223,7 +212,28 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
     if has_pairs && let Some(DataItem::List(pairs)) = rest.next() {
         number(b"*", 2 * pairs as i64, out);
     }
+    encode_items(form, rest, has_pairs, out);
+}
+
+/// Writes a part of a list, map or set behind the first one.
+pub(crate) fn encode_further_part(form: RespForm, part: Data<'_>, out: &mut impl Output) {
+    // Pairs are the only lists in it.
+    if form.version3 { out.bytes(part.0) } else { encode_items(form, part, true, out) }
+}
+
+/// Writes items in version 2.
+fn encode_items(form: RespForm, mut rest: Data<'_>, has_pairs: bool, out: &mut impl Output) {
     loop {
+        // Strings are the same in both versions, and a row of them is copied at once.
+        let mut strings = Arguments(rest.0);
+        let mut behind = rest.0;
+        while strings.next().is_some() {
+            behind = strings.0;
+        }
+        if behind.len() < rest.0.len() {
+            out.bytes(&rest.0[..rest.0.len() - behind.len()]);
+            rest.0 = behind;
+        }
         let before = rest.0;
         let Some(item) = rest.next() else { break };
         let same = &before[..before.len() - rest.0.len()];

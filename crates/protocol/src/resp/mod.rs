@@ -14,7 +14,6 @@ mod channels;
 mod clients;
 mod command;
 mod decode;
-mod dump;
 mod encode;
 mod introspection;
 mod options;
@@ -35,11 +34,11 @@ pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
     About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, Watched, ends_pause,
 };
-pub use dump::{dumped, restored};
-pub(super) use encode::encode_gathered;
 pub use encode::{
     UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list, popped,
 };
+pub(super) use encode::{encode_further_part, encode_gathered};
+pub use ringlane_types::dump::{dumped, restored};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};
 pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
 

@@ -17,7 +17,11 @@ impl Chunks<'_> {
     /// Tells those who need it as it was of a block that is about to change or go, or `is_new`.
     #[inline]
     fn announce(&mut self, block: BlockId, is_new: bool) {
-        if self.shard.saving.is_some() || self.shard.collections.replication.watches_blocks() {
+        let collections = &self.shard.collections;
+        if self.shard.saving.is_some()
+            || collections.replication.watches_blocks()
+            || !collections.readings.are_none()
+        {
             self.shard.preserve_block(self.owner, block, is_new);
         }
     }

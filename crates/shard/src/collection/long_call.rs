@@ -8,9 +8,10 @@ use std::mem;
 
 use crate::Shard;
 use crate::function::SCRATCH_BYTES_KEPT;
-use ringlane_collections::{Pace, SliceProgress};
+use ringlane_collections::{Pace, SliceProgress, Thresholds};
 use ringlane_types::call::Call;
 use ringlane_types::request::Request;
+use ringlane_types::time::Instant;
 
 /// What is kept of a command between its slices. The default is one that is performed at once, however long it is.
 #[derive(Debug, Default)]
@@ -21,6 +22,12 @@ pub struct LongCall {
     pub(super) has_changed: bool,
     /// The version that the collection had before that, if there was one.
     pub(super) before: Option<u64>,
+    /// When it takes place: at its first slice.
+    pub(super) time: Instant,
+    /// Whether what it does may depend on that.
+    pub(super) is_timed: bool,
+    /// Whether a long answer may be sent in parts.
+    pub(super) sends_parts: bool,
     /// Whether the last one has left an item.
     has_item: bool,
     /// Whether it has begun anew before.
@@ -34,16 +41,23 @@ impl LongCall {
         Self { pace: Pace::Sliced, ..Self::default() }
     }
 
-    /// Puts what has been answered so far into `answer`.
-    pub(super) fn begin_slice(&mut self, has_item: bool, answer: &mut Vec<u8>) {
+    /// The same of one whose answer may come back as the first of several [parts](ringlane_types::data::Data::part).
+    pub fn in_parts() -> Self {
+        Self { sends_parts: true, ..Self::sliced() }
+    }
+
+    /// Puts what has been answered so far into `answer`. A first slice takes place at `time`.
+    pub(super) fn begin_slice(&mut self, has_item: bool, time: Instant, answer: &mut Vec<u8>) {
         if self.progress.is_paused() {
             if has_item == self.has_item {
                 return mem::swap(&mut self.answer, answer);
             }
             // The item that it creates has no deadline of a client. If that goes too, it might never end in slices.
             let pace = if self.is_repeated { Pace::Whole } else { self.pace };
-            *self = Self { pace, is_repeated: true, ..Self::default() };
+            *self =
+                Self { pace, is_repeated: true, sends_parts: self.sends_parts, ..Self::default() };
         }
+        self.time = time;
         answer.clear();
         answer.shrink_to(SCRATCH_BYTES_KEPT);
     }
@@ -68,6 +82,11 @@ impl Shard {
     /// Takes that back.
     pub(crate) fn perform_long_calls(&mut self) {
         self.collections.puts_off_long = false;
+    }
+
+    /// Changes up to which size collections stay packed, for those that grow from now on.
+    pub fn set_thresholds(&mut self, thresholds: Thresholds) {
+        self.collections.thresholds = thresholds;
     }
 
     /// Records a command in the journal after its last slice.

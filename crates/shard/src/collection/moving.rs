@@ -200,6 +200,9 @@ impl Shard {
         let collection = held.as_ref().expect("it has arrived");
         let shape = large_shape(request.key.len(), collection.bytes());
         let stored = (collection.value_type(), &shape, import.chain);
+        if collection.is_timed() {
+            self.collections.expiry.note(request.hash, now);
+        }
         let deadline = self.write_collection(request, import.item, stored, None, now);
         self.link(request, import.item, &shape, deadline);
         self.slab.unhold(import.item);

@@ -66,7 +66,8 @@ impl Shard {
         if !self.collections.replication.has_changed {
             return CollectionEffect::Unchanged;
         }
-        let call = Self::repeatable(call, &self.scratch.answer);
+        let call =
+            Self::repeatable(call, &self.scratch.answer, &self.collections.expiry.timed_call);
         call.map_or(CollectionEffect::Unrepeatable, CollectionEffect::Repeatable)
     }
 

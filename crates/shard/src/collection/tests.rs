@@ -190,13 +190,56 @@ fn any_command_may_find_no_memory_at_any_step() {
 }
 
 #[test]
+fn more_hashes_than_the_agenda_holds_are_swept_unless_they_are_locked() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    for number in 0..500 {
+        let (key, ttl) = (format!("hash {number}"), (1 + bench.below(900)).to_string());
+        bench.ask(&key, Function::HSet, &["field", "value"]);
+        bench.ask(&key, Function::HPExpire, &[&ttl, "FIELDS", "1", "field"]);
+    }
+    let locked = bench.shard.hash_key(b"hash 7");
+    for (is_locked, left) in [(true, 1), (false, 0)] {
+        for _ in 0..10 {
+            bench.now = bench.now.after(Duration::from_millis(100));
+            while bench.shard.sweep_fields(bench.now, |hash| is_locked && hash == locked) {}
+        }
+        assert_eq!(bench.shard.gauges().items, left);
+    }
+    bench.shard.check_invariants();
+}
+
+#[test]
+fn a_reading_keeps_a_removed_collection_until_its_client_has_stopped() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    let (long, small) = ("v".repeat(300), "v".repeat(3000));
+    bench.ask("list", Function::RPush, &[&*long; 4000]);
+    bench.shard.lend_call(LongCall::in_parts());
+    assert!(bench.ask("list", Function::LRange, &["0", "-1"]).starts_with('@'));
+    assert_eq!(bench.perform("list", Operation::Delete(Delete::default())), "Deleted");
+    for number in 0..6000 {
+        bench.perform(&number.to_string(), Operation::Store(Store::set(small.as_bytes())));
+        bench.shard.maintain(bench.now, 8);
+    }
+    bench.shard.check_invariants();
+    assert!(bench.ask("list", Function::ReadOn, &["1"]).ends_with(&long));
+    bench.shard.sweep_fields(bench.now.after(Duration::from_secs(60)), |_| false);
+    assert_eq!(bench.ask("list", Function::ReadOn, &["1"]), "Miss");
+    bench.shard.flush(Databases::ALL);
+    while bench.shard.maintain(bench.now, 1000) {}
+    assert_eq!(bench.shard.gauges().chunk_bytes, 0);
+}
+
+#[test]
 fn a_copy_of_a_collection_gets_no_default_ttl() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
     bench.ask("a", Function::RPush, &["1"]);
     bench.shard.set_default_ttl(Some(Duration::from_secs(1)));
     let (hash, now) = (bench.shard.hash_key(b"a"), bench.now);
     let request = Request { key: b"a", hash, operation: Operation::Get(Get::INSPECT) };
-    let Response::Data(Data(copy)) = bench.shard.copy_out(&request, now) else { panic!("a copy") };
+    let call = Call::new(Function::CopyOut, Arguments(b""));
+    let Response::Data(Data(copy)) = bench.shard.copy_out(&request, &call, now) else {
+        panic!("a copy")
+    };
     let copy = copy.to_vec();
     bench.shard.copy_in(&request, &Call::new(Function::RPush, Arguments(&copy)), now);
     bench.now = now.after(Duration::from_secs(9));

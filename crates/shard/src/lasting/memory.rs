@@ -15,7 +15,7 @@ use ringlane_types::time::{Deadline, Instant};
 
 /// The version of all that is needed to read the items of a memory: ledger, buckets, headers, labels, codes of
 /// deadlines, elements of collections. A release that changes any of them raises it; a test tells when.
-pub const MEMORY_FORMAT: u32 = 1;
+pub const MEMORY_FORMAT: u32 = 2;
 /// The version of what is needed besides to go on with them where they are: the summary, the slots of the TTL wheel,
 /// the hashes of elements, the bits of eviction policies.
 const STATE_VERSION: u64 = 1;

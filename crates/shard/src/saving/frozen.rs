@@ -29,13 +29,31 @@ pub(crate) struct Frozen {
     /// Blocks that need no copy: they have been written or copied, or are new.
     settled: HashSet<u32, ahash::RandomState>,
     copies: BTreeMap<u32, Box<[u8]>>,
+    /// Bytes of those.
+    copied_bytes: usize,
+}
+
+impl Frozen {
+    /// About the bytes that it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.copied_bytes + 8 * self.blocks.len() + 6 * self.settled.capacity()
+    }
 }
 
 impl Shard {
     /// Freezes the collection in this chain.
     pub(crate) fn freeze(&self, head: &Head, chain: u32, now: Instant) -> Frozen {
         let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
-        let blocks = collection.element_blocks();
+        self.freeze_blocks((head, chain), collection.element_blocks(), now)
+    }
+
+    /// The same of some of its blocks, in any order.
+    pub(crate) fn freeze_blocks(
+        &self,
+        (head, chain): (&Head, u32),
+        blocks: Vec<(BlockId, u32)>,
+        now: Instant,
+    ) -> Frozen {
         let hasher = self.hash_secret.table_hasher();
         Frozen {
             chain: Some(chain),
@@ -43,6 +61,7 @@ impl Shard {
             settled: HashSet::with_capacity_and_hasher(2 * blocks.len(), hasher),
             blocks: blocks.into_iter(),
             copies: BTreeMap::new(),
+            copied_bytes: 0,
         }
     }
 
@@ -67,12 +86,21 @@ impl Shard {
 
     /// Shows the strings of its next block. False if no other follows.
     pub(crate) fn show_frozen_block(&self, frozen: &mut Frozen, show: impl FnMut(&[u8])) -> bool {
+        let value_type = frozen.saved.value_type;
+        self.with_frozen_block(frozen, |elements| {
+            Collection::show_block(value_type, elements, show)
+        })
+    }
+
+    /// The same with its elements as they lie there.
+    pub(crate) fn with_frozen_block(&self, frozen: &mut Frozen, show: impl FnOnce(&[u8])) -> bool {
         let Some((block, bytes)) = frozen.blocks.next() else { return false };
         frozen.settled.insert(block.0);
         let copy = frozen.copies.remove(&block.0);
         let start = item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES;
         let elements = &copy.as_deref().unwrap_or(&self.slab.memory()[start..])[..bytes as usize];
-        Collection::show_block(frozen.saved.value_type, elements, show);
+        show(elements);
+        frozen.copied_bytes -= copy.map_or(0, |copy| copy.len());
         frozen.blocks.len() > 0
     }
 
@@ -82,6 +110,7 @@ impl Shard {
     pub(crate) fn preserve_block(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
         self.preserve_for_exports(owner, block, is_new);
         self.preserve_for_checkpoint(owner, block, is_new);
+        self.preserve_for_readings(owner, block, is_new);
         let Some(mut saving) = self.saving.take() else { return };
         if let Some(frozen) = saving.frozen() {
             self.preserve_frozen(frozen, owner, block, is_new);
@@ -105,6 +134,7 @@ impl Shard {
             && !is_new
         {
             frozen.copies.insert(block.0, self.block(block).into());
+            frozen.copied_bytes += self.block(block).len();
         }
     }
 

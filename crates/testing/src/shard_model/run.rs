@@ -18,7 +18,7 @@ use std::time::Duration;
 mod input;
 mod pins;
 
-use input::Input;
+pub(crate) use input::Input;
 
 /// Interprets `bytes` as a configuration and operations, performs them on a shard and on the
 /// model, and panics where they disagree or an invariant breaks. Any bytes will do.

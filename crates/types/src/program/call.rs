@@ -27,6 +27,7 @@ pub enum Reach {
 /// Which arguments are read, behind a target that comes first.
 #[derive(Clone, Copy)]
 enum Sources {
+    None,
     One,
     All,
     /// As many as the first one says.
@@ -104,6 +105,7 @@ kinds! {
     GeoRadiusByMember = 27, "georadiusbymember", One, Optional;
     XRead = 40, "xread", Streams, None;
     XAwait = 41, "xread", Streams, None;
+    Restore = 60, "restore", None, First;
 }
 
 /// What makes the name of a target that of the key where a large result waits.
@@ -147,6 +149,7 @@ impl<'b> ProgramCall<'b> {
             rest.next();
         }
         let count = match sources {
+            Sources::None => 0,
             Sources::One => 1,
             Sources::All => usize::MAX,
             Sources::Counted => key_count(rest.next()),

@@ -108,12 +108,15 @@ impl Expected {
     }
 }
 
+/// An element takes at most this many times its bytes in an answer: one of one byte, whose length is not stored.
+const MEMBER_TIMES: usize = 7;
+
 /// Whether an answer brings the value, or else a list of numbers.
 fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
     match operation {
         Operation::Call(call) => (
             call.function.returns_value()
-                || call.function == Function::GetRange
+                || matches!(call.function, Function::GetRange | Function::Dump)
                 || call.function.value_type() != ValueType::String,
             matches!(call.function, Function::BitField | Function::BitFieldRead),
         ),
@@ -127,6 +130,11 @@ fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usi
     let Operation::Call(call) = operation else { return value_bytes };
     if call.function.value_type() != ValueType::String {
         return element_bytes(call, value_bytes).min(most);
+    }
+    if call.function == Function::Dump {
+        // It may be a collection, and a longer one is refused.
+        return (value_bytes.saturating_mul(MEMBER_TIMES)).min(most + (64 << 10))
+            + SHORT_ANSWER_BYTES;
     }
     if call.function != Function::GetRange {
         return value_bytes;
@@ -145,8 +153,6 @@ fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usi
 /// The same of a collection, which may be asked for one element again and again.
 fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
     use Function::*;
-    /// What an element of no bytes takes in an answer.
-    const EMPTY_BYTES: usize = 6;
     let times = |count: usize, bytes: usize| count.saturating_mul(bytes + SHORT_ANSWER_BYTES);
     match (call.function, { call.arguments }.next().and_then(integer)) {
         (HMGet, _) => times(call.arguments.count(), value_bytes),
@@ -157,7 +163,9 @@ fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
         (HRandField | SRandMember | ZRandMember, Some(count @ ..0)) => {
             times(count.unsigned_abs() as usize, value_bytes)
         }
-        _ if call.has_many_elements() => value_bytes.saturating_mul(EMPTY_BYTES),
+        _ if call.has_many_elements() => value_bytes.saturating_mul(MEMBER_TIMES),
+        (HExpire | HPExpire | HExpireAt | HPExpireAt | HPersist, _) => call.arguments.0.len(),
+        (HTtl | HPTtl | HExpireTime | HPExpireTime, _) => times(call.arguments.count(), 0),
         (HGet | LIndex | LPop | RPop | SPop | ZPopMin | ZPopMax, _) => value_bytes,
         (HRandField | SRandMember | ZRandMember, _) => value_bytes,
         _ => 0,
@@ -180,6 +188,7 @@ fn growth(operation: &Operation<'_>, bytes: usize, most: usize) -> Option<(usize
                 Function::SetRange => Some((bytes.saturating_add(at()).min(most), true)),
                 Function::SetBit => Some(((at() / 8 + 1).min(most), true)),
                 Function::BitField => Some((most, false)),
+                Function::PfAdd => Some((most.min(16 << 10), true)),
                 _ => None,
             };
         }

@@ -124,6 +124,10 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
             settings.extend(setting.value(&config).map(|value| (setting.name, value)));
         }
     }
+    for (old, new) in crate::config::thresholds::OLD_NAMES {
+        let value = settings.iter().find(|(name, _)| *name == new).map(|it| it.1.clone());
+        settings.extend(value.map(|value| (old, value)));
+    }
     // They were checked when they were read.
     let patterns = patterns.filter_map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
     let patterns: Vec<Pattern> = patterns.collect();

@@ -5,11 +5,11 @@ use arrayvec::ArrayVec;
 use super::invocation::{Invocation, wrong_number};
 use super::stored;
 use crate::resp::RespCommand;
-use crate::resp::dump::restored;
 use crate::resp::options::{Refusal, SYNTAX, Unit, expire_conditions, integer};
 use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::dump::restored;
 use ringlane_types::request::{Get as Read, Operation, Store, StoreMode};
-use ringlane_types::time::Deadline;
+use ringlane_types::time::{Deadline, Instant};
 
 impl<'b> Invocation<'b, '_> {
     /// What a command does to its only key; the arguments begin behind it.
@@ -24,7 +24,6 @@ impl<'b> Invocation<'b, '_> {
             ObjectEncoding => Ok(self.describe(b"ENCODING")),
             ObjectFreq => Ok(self.describe(b"FREQ")),
             ObjectRefCount => Ok(self.describe(b"REFCOUNT")),
-            Dump => Ok(Operation::Get(Read::default())),
             Restore => self.restore(),
             Expire => self.expire(Unit::EX),
             PExpire => self.expire(Unit::PX),
@@ -67,36 +66,45 @@ impl<'b> Invocation<'b, '_> {
 
     /// `RESTORE key millis payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ number]`
     fn restore(&mut self) -> Result<Operation<'b>, Refusal> {
-        let (millis, payload) = (self.argument()?, self.argument()?);
-        let (mut mode, mut unit) = (StoreMode::Add, Unit::PX);
-        // How recently and how often it was used is no part of an item: it begins as a new one.
-        let mut has_use = false;
-        while let Some(option) = self.arguments.next() {
-            match &option.to_ascii_uppercase()[..] {
-                b"REPLACE" => mode = StoreMode::Set,
-                b"ABSTTL" => unit = Unit::PXAT,
-                b"IDLETIME" if !has_use => {
-                    has_use = true;
-                    if integer(self.argument()?)? < 0 {
-                        return Err("ERR Invalid IDLETIME value, must be >= 0".into());
-                    }
-                }
-                b"FREQ" if !has_use => {
-                    has_use = true;
-                    if !(0..=255).contains(&integer(self.argument()?)?) {
-                        return Err("ERR Invalid FREQ value, must be >= 0 and <= 255".into());
-                    }
-                }
-                _ => return Err(SYNTAX),
-            }
-        }
-        let millis = integer(millis)?;
-        let at = unit.resolve(millis, self.context.now).filter(|_| millis >= 0);
-        let at = at.ok_or("ERR Invalid TTL value, must be >= 0")?;
-        let deadline = if millis == 0 { Deadline::NEVER } else { Deadline::from_millis(at as u64) };
+        let (payload, mode, deadline) = restore_terms(self.arguments, self.context.now)?;
         let (value, flags) =
             restored(payload).ok_or("ERR DUMP payload version or checksum are wrong")?;
         let value = self.body(value);
         Ok(Operation::Store(Store { value, mode, flags, deadline, ..stored(b"") }))
     }
+}
+
+/// The payload of RESTORE, whether it replaces a value, and its deadline, by the arguments behind the key.
+pub(super) fn restore_terms(
+    mut arguments: Arguments<'_>,
+    now: Instant,
+) -> Result<(&[u8], StoreMode, Deadline), Refusal> {
+    let (millis, payload) = (arguments.next().ok_or(SYNTAX)?, arguments.next().ok_or(SYNTAX)?);
+    let (mut mode, mut unit) = (StoreMode::Add, Unit::PX);
+    // How recently and how often it was used is no part of an item: it begins as a new one.
+    let mut has_use = false;
+    while let Some(option) = arguments.next() {
+        match &option.to_ascii_uppercase()[..] {
+            b"REPLACE" => mode = StoreMode::Set,
+            b"ABSTTL" => unit = Unit::PXAT,
+            b"IDLETIME" if !has_use => {
+                has_use = true;
+                if integer(arguments.next().ok_or(SYNTAX)?)? < 0 {
+                    return Err("ERR Invalid IDLETIME value, must be >= 0".into());
+                }
+            }
+            b"FREQ" if !has_use => {
+                has_use = true;
+                if !(0..=255).contains(&integer(arguments.next().ok_or(SYNTAX)?)?) {
+                    return Err("ERR Invalid FREQ value, must be >= 0 and <= 255".into());
+                }
+            }
+            _ => return Err(SYNTAX),
+        }
+    }
+    let millis = integer(millis)?;
+    let at = unit.resolve(millis, now).filter(|_| millis >= 0);
+    let at = at.ok_or("ERR Invalid TTL value, must be >= 0")?;
+    let deadline = if millis == 0 { Deadline::NEVER } else { Deadline::from_millis(at as u64) };
+    Ok((payload, mode, deadline))
 }

@@ -4,6 +4,7 @@ use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, is_key};
 use crate::resp::{RespCommand, TransactionCommand};
 use ringlane_types::call::Arguments;
+use ringlane_types::dump;
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
 /// Most keys of one: they are all planned in one turn.
@@ -25,6 +26,10 @@ impl RespCommand {
         if let Some((call, _)) = self.awaited_program(arguments) {
             return Some(call);
         }
+        if self == Self::Restore {
+            let is_collection = { arguments }.nth(2).is_some_and(dump::is_collection);
+            return is_collection.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
+        }
         let kind = same_names!(self,
             XRead LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
             SInterCard ZInter ZUnion ZDiff ZInterStore ZUnionStore ZDiffStore ZInterCard ZRangeStore
@@ -41,6 +46,11 @@ impl<'b> Invocation<'b, '_> {
     pub(super) fn run(&self, call: ProgramCall<'b>) -> Decoded<'b> {
         if call.keys().nth(KEYS_MAX).is_some() {
             return Err(format!("ERR '{}' takes at most {KEYS_MAX} keys", call.kind.name()).into());
+        }
+        if call.kind == ProgramKind::Restore {
+            let mut arguments = call.arguments;
+            arguments.next();
+            super::keys::restore_terms(arguments, self.context.now)?;
         }
         if !call.keys().all(is_key) {
             return Err(KEY_LENGTH);

@@ -6,16 +6,16 @@ use super::{Cas, Pair};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Arbitrary bytes as choices; zeros at the end.
-pub(super) struct Input<'b>(pub(super) &'b [u8]);
+pub(crate) struct Input<'b>(pub(crate) &'b [u8]);
 
 impl Input<'_> {
-    pub(super) fn byte(&mut self) -> u8 {
+    pub(crate) fn byte(&mut self) -> u8 {
         let Some((&first, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         first
     }
 
-    pub(super) fn short(&mut self) -> u16 {
+    pub(crate) fn short(&mut self) -> u16 {
         u16::from_le_bytes([self.byte(), self.byte()])
     }
 

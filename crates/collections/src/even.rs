@@ -1,0 +1,113 @@
+//! The packed form of elements that all have the same lengths, as ids and hashes do: the lengths are told once.
+//!
+//! Commands never see it. They work on a copy of a packed collection anyway, and that gets the lengths back.
+//!
+//! ```text
+//! form:4 | bytes of each value of a hash:6 | bytes of each first string:6 | the strings
+//! ```
+
+use ringlane_types::PackedForm;
+
+use crate::layout::{COUNT_BYTES, Layout, PACKED_BYTES_MAX};
+
+/// Longest string: the lengths of longer ones are a small share. This many bytes are copied in one step.
+const STEP: usize = 32;
+
+/// The lengths of the strings of each element.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Even {
+    first: usize,
+    second: usize,
+}
+
+impl Even {
+    /// Those that `packed` tells, if it has this form.
+    #[inline]
+    pub(crate) fn of(packed: &[u8]) -> Option<Self> {
+        let (form, number) = PackedForm::of(packed)?;
+        (form == PackedForm::Even).then_some(Self { first: number & 63, second: number >> 6 })
+    }
+
+    /// Whether `packed` is made of whole elements of this layout, which would be packed with their lengths, too.
+    pub(crate) fn is_sound(self, layout: Layout, packed: &[u8]) -> bool {
+        let has_parts = layout == Layout::Field
+            || matches!(layout, Layout::Listed | Layout::Member) && self.second == 0;
+        has_parts
+            && (1..=STEP).contains(&self.first)
+            && self.second <= STEP
+            && (packed.len() - COUNT_BYTES).is_multiple_of(self.first + self.second)
+            && self.count(packed) * self.stride(layout) <= PACKED_BYTES_MAX
+    }
+
+    pub(crate) fn count(self, packed: &[u8]) -> usize {
+        (packed.len() - COUNT_BYTES) / (self.first + self.second)
+    }
+
+    /// Bytes of an element with its lengths.
+    fn stride(self, layout: Layout) -> usize {
+        self.first + self.second + if layout == Layout::Member { 1 } else { 2 }
+    }
+
+    /// Writes the plain form of `packed`.
+    pub(crate) fn expand(self, layout: Layout, packed: &[u8], plain: &mut Vec<u8>) {
+        let (Self { first, second }, count) = (self, self.count(packed));
+        let (stride, mut from, mut to) = (self.stride(layout), COUNT_BYTES, COUNT_BYTES);
+        plain.resize(COUNT_BYTES + count * stride + STEP, 0);
+        plain[..COUNT_BYTES].copy_from_slice(&PackedForm::Plain.header(count));
+        for _ in 0..count {
+            plain[to] = first as u8;
+            copy(&packed[from..], &mut plain[to + 1..], first);
+            // Behind the string of a list stands how long it is with its length.
+            plain[to + 1 + first] = if layout == Layout::Field { second } else { first + 1 } as u8;
+            if second > 0 {
+                copy(&packed[from + first..], &mut plain[to + first + 2..], second);
+            }
+            (from, to) = (from + first + second, to + stride);
+        }
+        plain.truncate(to);
+    }
+
+    /// Writes this form of a plain one. False if it has none.
+    pub(crate) fn compact(layout: Layout, plain: &[u8], packed: &mut Vec<u8>) -> bool {
+        let Some(even) = Self::lengths_of(layout, plain) else { return false };
+        let (Self { first, second }, mut to) = (even, COUNT_BYTES);
+        packed.resize(plain.len() + STEP, 0);
+        packed[..COUNT_BYTES].copy_from_slice(&PackedForm::Even.header(second << 6 | first));
+        for from in (COUNT_BYTES..plain.len()).step_by(even.stride(layout)) {
+            if usize::from(plain[from]) != first
+                || layout == Layout::Field && usize::from(plain[from + 1 + first]) != second
+            {
+                return false;
+            }
+            copy(&plain[from + 1..], &mut packed[to..], first);
+            if second > 0 {
+                copy(&plain[from + first + 2..], &mut packed[to + first..], second);
+            }
+            to += first + second;
+        }
+        packed.truncate(to);
+        true
+    }
+
+    /// The lengths of the first element, if those of the others may be the same.
+    fn lengths_of(layout: Layout, plain: &[u8]) -> Option<Self> {
+        let (form, count) = PackedForm::of(plain)?;
+        if form != PackedForm::Plain || layout == Layout::Ranked || count < 2 {
+            return None;
+        }
+        let first = Some(usize::from(plain[COUNT_BYTES])).filter(|it| (1..=STEP).contains(it))?;
+        let second =
+            if layout == Layout::Field { plain[COUNT_BYTES + 1 + first].into() } else { 0 };
+        let even = Self { first, second };
+        (second <= STEP && COUNT_BYTES + count * even.stride(layout) == plain.len()).then_some(even)
+    }
+}
+
+/// Copies at least `bytes`: a fixed number of them needs no call and no loop.
+#[inline]
+fn copy(from: &[u8], to: &mut [u8], bytes: usize) {
+    match from.first_chunk::<STEP>() {
+        Some(step) => to[..STEP].copy_from_slice(step),
+        None => to[..bytes].copy_from_slice(&from[..bytes]),
+    }
+}

@@ -1,0 +1,135 @@
+//! A full block shares with a neighbour before it is divided.
+//!
+//! Blocks that are only ever halved are two thirds full, and those with hashes are all halved at about the same time.
+//! Sharing fills them to six sevenths.
+
+use super::{BLOCK_BYTES, Cursor, Sequence, hash};
+use crate::blocks::Place;
+use crate::layout::text;
+use crate::memory::Memory;
+
+/// The least room that is worth moving elements.
+const ROOM_MIN: usize = BLOCK_BYTES / 8;
+
+/// The elements of a block: the hash and the bytes of each.
+pub(super) type Hashed = Vec<(u64, usize)>;
+
+impl Sequence {
+    /// The neighbour with the most room and half of that, if it is enough for an element of `more` bytes.
+    fn roomy_neighbour(&self, place: Place, more: usize) -> Option<(Place, usize)> {
+        let room =
+            |other| (other, BLOCK_BYTES.saturating_sub(self.blocks.get(other).bytes as usize));
+        let neighbours = [self.blocks.previous(place), self.blocks.next(place)];
+        let (other, room) = neighbours.into_iter().flatten().map(room).max_by_key(|it| it.1)?;
+        (room >= ROOM_MIN.max(2 * more)).then_some((other, room / 2))
+    }
+
+    /// Moves elements at one end of a block of a list or ranking to its neighbour. Returns where the cursor is now.
+    pub(super) fn share(
+        &mut self,
+        cursor: Cursor,
+        more: usize,
+        memory: &mut impl Memory,
+    ) -> Option<Cursor> {
+        let Cursor { place, at } = cursor;
+        let (other, room) = self.roomy_neighbour(place, more)?;
+        let (all, is_next) = (self.elements(place, memory), other > place);
+        let (mut border, mut before) = (0, 0);
+        while border < all.len() {
+            let end = border + self.layout.element_bytes(&all[border..]);
+            if if is_next { all.len() - border <= room } else { end > room } {
+                break;
+            }
+            (border, before) = (end, before + 1);
+        }
+        if border == 0 || border == all.len() {
+            return None;
+        }
+        let (going, count, end) = match is_next {
+            true => (border..all.len(), self.blocks.get(place).count - before, 0),
+            false => (0..border, before, self.blocks.get(other).bytes as usize),
+        };
+        let moved = all[going.clone()].to_vec();
+        self.splice(Cursor { place: other, at: end }, 0, &moved, memory);
+        self.splice(Cursor { place, at: going.start }, moved.len(), b"", memory);
+        self.recount((place, other), count, memory);
+        Some(match (is_next, at.checked_sub(border)) {
+            (true, Some(at)) => Cursor { place: other, at },
+            (true, None) => cursor,
+            (false, Some(at)) => Cursor { place, at },
+            (false, None) => Cursor { place: other, at: end + at },
+        })
+    }
+
+    /// The same of a block with hashes, whose border moves. False if nothing has.
+    pub(super) fn share_hashed(
+        &mut self,
+        (place, elements): (Place, &Hashed),
+        more: usize,
+        memory: &mut impl Memory,
+    ) -> bool {
+        let Some((other, room)) = self.roomy_neighbour(place, more) else { return false };
+        let count = elements.len() * room / self.blocks.get(place).bytes as usize;
+        if count == 0 || count >= elements.len() {
+            return false;
+        }
+        let (is_next, mut order) = (other > place, elements.clone());
+        let border =
+            order.select_nth_unstable(if is_next { elements.len() - count } else { count });
+        let border = border.1.0;
+        let goes = |hash: u64| (hash >= border) == is_next;
+        let bytes: usize = elements.iter().filter(|it| goes(it.0)).map(|it| it.1).sum();
+        let are_some = bytes > 0 && bytes < self.blocks.get(place).bytes as usize;
+        if !are_some || bytes + more > 2 * room {
+            return false;
+        }
+        self.blocks.update(place.max(other), |block| block.order = border);
+        self.move_hashed((place, elements), other, goes, memory);
+        true
+    }
+
+    pub(super) fn hashes_of(&self, place: Place, seed: u64, memory: &impl Memory) -> Hashed {
+        let mut elements = Vec::with_capacity(self.blocks.get(place).count as usize + 1);
+        let mut rest = self.elements(place, memory);
+        while !rest.is_empty() {
+            let bytes = self.layout.element_bytes(rest);
+            elements.push((hash(text(rest), seed), bytes));
+            rest = &rest[bytes..];
+        }
+        elements
+    }
+
+    /// Moves the elements of a block whose hash `goes` to another one, which has room.
+    pub(super) fn move_hashed(
+        &mut self,
+        (place, elements): (Place, &Hashed),
+        other: Place,
+        goes: impl Fn(u64) -> bool,
+        memory: &mut impl Memory,
+    ) {
+        let all = memory.bytes_mut(self.blocks.get(place).id);
+        let (mut moved, mut count, mut kept) = (Vec::with_capacity(BLOCK_BYTES), 0, 0);
+        for &(hash, bytes) in elements {
+            let at = kept + moved.len();
+            if goes(hash) {
+                moved.extend_from_slice(&all[at..at + bytes]);
+                count += 1;
+            } else {
+                all.copy_within(at..at + bytes, kept);
+                kept += bytes;
+            }
+        }
+        self.blocks.update(place, |block| block.bytes = kept as u32);
+        let at = self.blocks.get(other).bytes as usize;
+        self.splice(Cursor { place: other, at }, 0, &moved, memory);
+        self.recount((place, other), count, memory);
+    }
+
+    /// Notes that `count` elements have gone from one block to another.
+    fn recount(&mut self, (from, to): (Place, Place), count: u32, memory: &mut impl Memory) {
+        self.blocks.update(from, |block| block.count -= count);
+        self.blocks.update(to, |block| block.count += count);
+        self.label(from, memory);
+        self.label(to, memory);
+    }
+}

@@ -1,0 +1,55 @@
+//! Up to which size a collection stays packed.
+
+use ringlane_types::ValueType;
+
+/// The settings of Redis with the same names. Whatever they say, no packed form has more than about 2,000 bytes, or
+/// twice that of integers: each command copies it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Thresholds {
+    /// Most elements of a list. Redis' negative numbers stand for 4 KiB and more, so they set no limit here.
+    pub list_size: i32,
+    /// Most fields of a hash.
+    pub hash_entries: u32,
+    /// Its longest field or value, in bytes.
+    pub hash_value: u32,
+    /// Most members of a set of integers.
+    pub intset_entries: u32,
+    /// Most members of another set.
+    pub set_entries: u32,
+    /// Its longest member, in bytes.
+    pub set_value: u32,
+    /// Most members of a sorted set.
+    pub zset_entries: u32,
+    /// Its longest member, in bytes.
+    pub zset_value: u32,
+}
+
+impl Default for Thresholds {
+    /// Those of Redis, but for its 64 bytes: a session with one longer value would take a block of 2 KiB.
+    fn default() -> Self {
+        Self {
+            list_size: -2,
+            hash_entries: 512,
+            hash_value: 1024,
+            intset_entries: 512,
+            set_entries: 128,
+            set_value: 1024,
+            zset_entries: 128,
+            zset_value: 1024,
+        }
+    }
+}
+
+impl Thresholds {
+    /// Whether one with `count` elements and a string of `bytes` may be packed.
+    #[inline]
+    pub(crate) fn allow(&self, value_type: ValueType, count: usize, bytes: usize) -> bool {
+        let (count_max, bytes_max) = match value_type {
+            ValueType::Hash => (self.hash_entries, self.hash_value),
+            ValueType::Set => (self.set_entries, self.set_value),
+            ValueType::SortedSet => (self.zset_entries, self.zset_value),
+            _ => (self.list_size.cast_unsigned().max(1), u32::MAX),
+        };
+        count <= count_max as usize && bytes <= bytes_max as usize
+    }
+}

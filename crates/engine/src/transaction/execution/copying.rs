@@ -1,0 +1,38 @@
+//! RENAME, COPY and MOVE of a large collection. Only its shard can tell that it is one, so the command has been on its
+//! way as a transfer and has done nothing. It goes again as a program, which copies in pieces.
+
+use super::{Execution, Purpose, Stage};
+use crate::transaction::Transaction;
+use crate::{Engine, Outbox};
+use ringlane_programs::Copying;
+use ringlane_types::call::Arguments;
+use ringlane_types::key::Key;
+use ringlane_types::program::{ProgramNeeds, Reach};
+
+impl Engine {
+    /// Plans the program for a transfer that [needs pieces](Transaction::needs_pieces).
+    pub(super) fn plan_copying(&self, execution: &mut Execution, outbox: &impl Outbox) {
+        let Stage::Answering(done) = &execution.stage else { unreachable!("it has come home") };
+        let transfer = done.transfer.as_ref().expect("it is one");
+        let (target, terms) = transfer.copied_to();
+        let bytes = Arguments(&execution.commands).next().expect("it has a source");
+        let source = Key { database: execution.database, bytes };
+        let needs = ProgramNeeds {
+            reach: Reach::Keys,
+            writes: true,
+            own_bytes: source.len() + target.len(),
+            room_min: 0,
+            answer_times: 0,
+            work_times: 0,
+            work_bytes_max: 0,
+            target: None,
+        };
+        let program = Box::new(Copying::new((source, target), terms, transfer.event));
+        let mut transaction = Box::new(Transaction::new(outbox.asker(0), false));
+        let keys = [source, target].into_iter();
+        self.plan_program_across(&mut transaction, (program, needs), keys, execution.database);
+        transaction.leave_program_alone();
+        transaction.room_max = done.room_max;
+        (execution.purpose, execution.stage) = (Purpose::Program, Stage::Planning(transaction));
+    }
+}

@@ -1,0 +1,318 @@
+//! A collection of any size stored under a key, a piece at a time: from another key (COPY, RENAME, MOVE), or from a
+//! dump (RESTORE).
+//!
+//! What the target had goes before the first piece comes. If memory runs out then, the target is removed and the source
+//! stays.
+
+use crate::options::is;
+use ringlane_collections::adding_function;
+use ringlane_types::ValueType;
+use ringlane_types::call::{Arguments, Call, Function, integer};
+use ringlane_types::codec;
+use ringlane_types::data::{Data, DataItem};
+use ringlane_types::dump::{self, Dumped};
+use ringlane_types::key::{Database, Key, KeyBuf};
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
+use ringlane_types::request::{Body, Delete, Get, Operation, Response, Store};
+use ringlane_types::time::Deadline;
+
+/// Strings of a dump that are added by one request, and the bytes from which on they are fewer.
+const PIECE_STRINGS: usize = 256;
+const PIECE_BYTES: usize = 16 << 10;
+
+const OK: &[u8] = b"+OK\r\n";
+const BAD_DUMP: &[u8] = b"-ERR Bad data format\r\n";
+
+/// What is asked for next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Source,
+    Type,
+    Target,
+    /// The source has become a string since the command was found to need pieces.
+    ReadString,
+    StoreString(u32),
+    Clear,
+    Read,
+    Add,
+    /// Whether all pieces are still there.
+    Count,
+    Deadline,
+    RemoveSource,
+    Abandon,
+    Done,
+}
+
+/// Stores a collection under a key.
+#[derive(Debug)]
+pub struct Copying {
+    stage: Stage,
+    /// `None` for a dump.
+    source: Option<KeyBuf>,
+    target: (Vec<u8>, Option<Database>),
+    moves: bool,
+    replaces: bool,
+    event: KeyEvent,
+    value_type: ValueType,
+    deadline: Deadline,
+    /// The TTL that RESTORE names, in milliseconds.
+    ttl: Option<u64>,
+    /// Strings to be added, of which this many bytes have been.
+    strings: Vec<u8>,
+    added_bytes: usize,
+    /// The index of the source's next piece, unless it has none.
+    next: Option<usize>,
+    /// Elements that the target should have.
+    count: usize,
+    arguments: Vec<u8>,
+    /// The response of the command, as the codec writes it.
+    answer: Vec<u8>,
+}
+
+impl Copying {
+    /// From one key to another. Clients are told `event`, by which the answer is chosen, too.
+    pub fn new(
+        (source, target): (Key<'_>, Key<'_>),
+        (moves, replaces): (bool, bool),
+        event: KeyEvent,
+    ) -> Self {
+        let target = (target.bytes.to_vec(), Some(target.database));
+        let source = Some(source.into());
+        Self { source, moves, replaces, next: Some(0), ..Self::to(target, Stage::Source, event) }
+    }
+
+    /// `KEY MILLISECONDS PAYLOAD [OPTION...]`, whose options have been checked.
+    pub(crate) fn restoring(mut arguments: Arguments<'_>) -> Self {
+        let key = arguments.next().unwrap_or_default().to_vec();
+        let mut copying = Self::to((key, None), Stage::Target, KeyEvent::Restore);
+        let millis =
+            arguments.next().and_then(integer).filter(|it| *it > 0).map(i64::cast_unsigned);
+        match arguments.next().and_then(dump::read) {
+            Some((strings @ [_, ..], Dumped::Collection(value_type))) => {
+                (copying.strings, copying.value_type) = (strings.to_vec(), value_type);
+            }
+            _ => {
+                copying.stage = copying.end(b"-ERR DUMP payload version or checksum are wrong\r\n")
+            }
+        }
+        copying.replaces = { arguments }.any(|word| is(word, "REPLACE"));
+        match arguments.any(|word| is(word, "ABSTTL")) {
+            true => copying.deadline = millis.map_or(Deadline::NEVER, Deadline::from_millis),
+            false => copying.ttl = millis,
+        }
+        copying
+    }
+
+    fn to(target: (Vec<u8>, Option<Database>), stage: Stage, event: KeyEvent) -> Self {
+        Self {
+            stage,
+            source: None,
+            target,
+            moves: false,
+            replaces: false,
+            event,
+            value_type: ValueType::String,
+            deadline: Deadline::NEVER,
+            ttl: None,
+            strings: Vec::new(),
+            added_bytes: 0,
+            next: None,
+            count: 0,
+            arguments: Vec::new(),
+            answer: Vec::new(),
+        }
+    }
+
+    fn respond(&mut self, response: &Response<'_>, stage: Stage) -> Stage {
+        self.answer.resize(codec::encoded_response_bytes(response), 0);
+        codec::encode_response(response, &mut self.answer);
+        stage
+    }
+
+    fn end(&mut self, answer: &[u8]) -> Stage {
+        self.respond(&Response::Data(Data(answer)), Stage::Done)
+    }
+
+    /// The target is whole.
+    fn stored(&mut self) -> Stage {
+        let says_ok = self.source.is_none() || self.moves && self.replaces;
+        let done = self.end(if says_ok { OK } else { b":1\r\n" });
+        if self.moves { Stage::RemoveSource } else { done }
+    }
+
+    /// The next strings to be added: whole elements, and a field with its deadline. Also their number.
+    fn piece(&self) -> (&[u8], usize) {
+        let all = &self.strings[self.added_bytes..];
+        let (mut rest, mut count, mut name) = (Arguments(all), 0, None);
+        loop {
+            let bytes = all.len() - rest.0.len();
+            let Some(string) = rest.next() else { return (all, count) };
+            let is_repeated = self.value_type == ValueType::Hash && name == Some(string);
+            let is_full = count >= PIECE_STRINGS || bytes >= PIECE_BYTES;
+            if count % 2 == 0 && is_full && !is_repeated {
+                return (&all[..bytes], count);
+            }
+            name = if count % 2 == 0 { Some(string).filter(|_| !is_repeated) } else { name };
+            count += 1;
+        }
+    }
+
+    /// Takes a piece of the source, and the index of the next one. `None` if the source has gone.
+    fn take_piece(&mut self, mut data: Data<'_>) -> Option<Stage> {
+        let all = data.0;
+        let mut strings = Arguments(all);
+        strings.by_ref().for_each(drop);
+        data.0 = strings.0;
+        let (DataItem::Integer(next), DataItem::Integer(count)) = (data.next()?, data.next()?)
+        else {
+            return None;
+        };
+        (self.strings, self.added_bytes) = (all[..all.len() - strings.0.len()].to_vec(), 0);
+        self.next = (next < count).then_some(next as usize);
+        Some(Stage::Add)
+    }
+
+    fn added(&mut self, added: i64) -> Stage {
+        let (piece, strings) = self.piece();
+        self.added_bytes += piece.len();
+        let is_row = matches!(self.value_type, ValueType::List | ValueType::Stream);
+        self.count += if is_row { strings } else { added as usize };
+        match self.next {
+            _ if self.added_bytes < self.strings.len() => Stage::Add,
+            Some(_) => Stage::Read,
+            None => Stage::Count,
+        }
+    }
+
+    /// What follows the answer of a function.
+    fn after_data(&mut self, mut data: Data<'_>) -> Stage {
+        let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
+        match (self.stage, { data }.next()) {
+            (Stage::Type, Some(DataItem::Word(name))) => {
+                let found = ValueType::ALL.into_iter().find(|it| it.name().as_bytes() == name);
+                self.value_type = found.unwrap_or_default();
+                Stage::Target
+            }
+            (Stage::Read, _) => self.take_piece(data).unwrap_or_else(|| evicted(self)),
+            (Stage::Add, Some(DataItem::Integer(added))) => self.added(added),
+            (Stage::Add, Some(DataItem::Error([b'O', ..]))) => evicted(self),
+            (Stage::Count, _) if data.nth(1) == Some(DataItem::Integer(self.count as i64)) => {
+                // One that is restored without a TTL keeps the default.
+                if self.deadline.is_never() && self.source.is_none() {
+                    self.stored()
+                } else {
+                    Stage::Deadline
+                }
+            }
+            (Stage::Count, _) => evicted(self),
+            (Stage::Deadline, Some(DataItem::Integer(_))) => self.stored(),
+            _ => self.respond(&Response::Data(Data(BAD_DUMP)), Stage::Abandon),
+        }
+    }
+}
+
+impl Program for Copying {
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        if let Some(millis) = self.ttl.take() {
+            self.deadline = Deadline::from_ttl_millis(millis, context.now);
+        }
+        let (stage, deadline) = (self.stage, self.deadline);
+        self.arguments.clear();
+        let number = match stage {
+            Stage::Read => self.next.map(|index| index as u64),
+            Stage::Count => Some(u32::MAX.into()),
+            Stage::Deadline => Some(deadline.as_millis().min(i64::MAX as u64)),
+            _ => None,
+        };
+        let word = number.map_or("TYPE".into(), |number| number.to_string());
+        Arguments::push(&mut self.arguments, word.as_bytes());
+        let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
+        let operation = match stage {
+            Stage::Source | Stage::Target => Operation::Get(Get::INSPECT),
+            Stage::Type => call(Function::Object, &self.arguments),
+            Stage::ReadString => Operation::Get(Get::default()),
+            Stage::StoreString(flags) => {
+                let value = Body::Bytes(&self.strings);
+                Operation::Store(Store {
+                    value,
+                    flags,
+                    deadline,
+                    refusal_removes: false,
+                    ..Store::set(b"")
+                })
+            }
+            Stage::Clear | Stage::RemoveSource | Stage::Abandon => {
+                Operation::Delete(Delete::default())
+            }
+            Stage::Read | Stage::Count => call(Function::Dump, &self.arguments),
+            Stage::Add => call(adding_function(self.value_type), self.piece().0),
+            Stage::Deadline if deadline.is_never() => call(Function::Persist, b""),
+            Stage::Deadline => call(Function::Expire, &self.arguments),
+            Stage::Done => {
+                return ProgramStep::Done(
+                    codec::decode_response(&self.answer).expect("it was encoded"),
+                );
+            }
+        };
+        let told = match stage {
+            Stage::Add if self.count == 0 => Told::As(self.event),
+            Stage::StoreString(_) | Stage::RemoveSource => Told::As(self.event),
+            Stage::Abandon => Told::AsUsual,
+            _ => Told::Not,
+        };
+        let is_source = matches!(
+            stage,
+            Stage::Source | Stage::Type | Stage::ReadString | Stage::Read | Stage::RemoveSource
+        );
+        let (key, database) = match self.source.as_ref().filter(|_| is_source).map(KeyBuf::get) {
+            Some(Key { database, bytes }) => (bytes, Some(database)),
+            None => (&self.target.0[..], self.target.1),
+        };
+        ProgramStep::Ask(Ask { key, database, operation, told })
+    }
+
+    fn answered(&mut self, response: &Response<'_>) {
+        self.stage = match (self.stage, *response) {
+            (Stage::Source, Response::Hit(hit)) => {
+                self.deadline = hit.deadline;
+                Stage::Type
+            }
+            (Stage::Source | Stage::ReadString, Response::Miss) => {
+                let is_rename = self.event == KeyEvent::RenameTo;
+                self.end(if is_rename { b"-ERR no such key\r\n" } else { b":0\r\n" })
+            }
+            (Stage::Target, Response::Hit(_)) if !self.replaces => self.end(match self.source {
+                Some(_) => b":0\r\n",
+                None => b"-BUSYKEY Target key name already exists.\r\n",
+            }),
+            (Stage::Target, Response::Hit(_) | Response::Miss) => match self.value_type {
+                ValueType::String => Stage::ReadString,
+                _ => Stage::Clear,
+            },
+            (Stage::ReadString, Response::Hit(hit)) => {
+                self.strings = hit.value.to_vec();
+                Stage::StoreString(hit.flags)
+            }
+            (Stage::StoreString(_), Response::Stored { .. }) => self.stored(),
+            (Stage::Clear, Response::Deleted | Response::NotFound) => {
+                if self.source.is_some() {
+                    Stage::Read
+                } else {
+                    Stage::Add
+                }
+            }
+            (Stage::RemoveSource, Response::Deleted | Response::NotFound) | (Stage::Abandon, _) => {
+                Stage::Done
+            }
+            (
+                Stage::Type | Stage::Read | Stage::Add | Stage::Count | Stage::Deadline,
+                Response::Data(data),
+            ) => self.after_data(data),
+            (Stage::Read | Stage::Add | Stage::Count | Stage::Deadline, failure) => {
+                self.respond(&failure, Stage::Abandon)
+            }
+            (_, failure) => self.respond(&failure, Stage::Done),
+        };
+    }
+}

@@ -1,0 +1,90 @@
+//! A whole collection on its way to another key, in one request.
+
+use super::Chunks;
+use crate::Shard;
+use ringlane_collections::Collection;
+use ringlane_types::ValueType;
+use ringlane_types::call::Call;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::request::{ItemRef, Request, Response};
+use ringlane_types::time::{Deadline, Instant};
+
+/// Longest collection that is copied to another core at once.
+const COPIED_BYTES_MAX: usize = 8 << 20;
+/// The same if it can be copied in pieces instead.
+const SHORT_COPY_BYTES_MAX: usize = 64 << 10;
+const TOO_LARGE: &[u8] =
+    b"-ERR collections of more than 8 MiB are copied and renamed only by a standalone node, outside MULTI\r\n";
+
+impl Shard {
+    /// Answers with a copy of a collection and its deadline; with nothing if there is none. With an argument, a long
+    /// one is answered with its bytes alone.
+    pub(crate) fn copy_out(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
+        let most = if call.arguments.0.is_empty() { usize::MAX } else { SHORT_COPY_BYTES_MAX };
+        let found = self.find_settled(request, now).ok();
+        let mut answer = std::mem::take(&mut self.scratch.answer);
+        answer.clear();
+        match found.filter(|(_, head)| self.type_of(head) != ValueType::String) {
+            None => DataWriter(&mut answer).null(),
+            Some((_, head)) if head.value_bytes(self.slab.memory()) > most => {
+                DataWriter(&mut answer).integer(head.value_bytes(self.slab.memory()) as i64);
+            }
+            Some((_, head)) if head.value_bytes(self.slab.memory()) > COPIED_BYTES_MAX => {
+                answer.extend_from_slice(TOO_LARGE);
+            }
+            Some((_, head)) => {
+                let deadline = self.deadline_of(&head).as_millis();
+                let mut copy = deadline.to_le_bytes().to_vec();
+                let mut collection = self.take_collection(Some(head), self.type_of(&head));
+                collection.copy_to(&Chunks { shard: self, owner: head.item, now }, &mut copy);
+                DataWriter(&mut answer).bytes(&copy);
+                self.return_collection(request, found, collection, false, now);
+            }
+        }
+        self.scratch.answer = answer;
+        Response::Data(Data(&self.scratch.answer))
+    }
+
+    /// Stores a copy in the place of whatever there is.
+    pub(crate) fn copy_in(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
+        if !self.make_index_room(request.hash, now) {
+            return Response::OutOfMemory;
+        }
+        let found = self.find_settled(request, now).ok();
+        let copy = { call.arguments }.next().expect("a copy");
+        let (deadline, copy) = copy.split_first_chunk().expect("it begins with its deadline");
+        if let Some((_, head)) = &found {
+            self.guard(head);
+        }
+        self.collections.is_working = true;
+        let mut chunks = Chunks { shard: self, owner: ItemRef(0), now };
+        let collection = Collection::from_copy(copy, &mut chunks);
+        self.collections.is_working = false;
+        if let Some((_, head)) = &found {
+            self.unguard(head);
+        }
+        let Some(collection) = collection else { return Response::OutOfMemory };
+        if let Some((entry, head)) = &found {
+            self.remove_found(request, *entry, head);
+        }
+        if !self.return_collection(request, None, Box::new(collection), true, now) {
+            return Response::OutOfMemory;
+        }
+        let deadline = Deadline::from_millis(u64::from_le_bytes(*deadline));
+        let (_, head) = self.find_settled(request, now).expect("it was just stored");
+        if deadline != self.deadline_of(&head) {
+            self.set_deadline(request.hash, &head, deadline, now);
+        }
+        Response::Stored { cas: head.version, value_bytes: 0 }
+    }
+}

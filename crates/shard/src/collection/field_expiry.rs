@@ -1,0 +1,253 @@
+//! Fields of hashes that expire: which hash is swept when.
+//!
+//! Commands hide such fields by themselves, so a sweep only gives memory back, tells of them, and removes a hash that
+//! has no others. The hashes that are due first stand in an agenda of bounded size. If more have deadlines, a walk
+//! over all items finds the next ones when their time has come. Refused: the TTL wheel, in which an item stands once,
+//! for its own deadline.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use super::{Chunks, LongCall};
+use crate::item::Head;
+use crate::{Entry, Shard};
+use ringlane_collections::{Collection, push_timed_call};
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::data::Data;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{ItemRef, Operation, Request, Response};
+use ringlane_types::time::Instant;
+use ringlane_types::{PackedForm, ValueType};
+
+/// Hashes in the agenda, which then takes about 2 MiB.
+const AGENDA_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
+/// Items that the walk looks at in a slice.
+const WALKED_ITEMS: usize = 64;
+/// What a slice of sweeps may count as, in items that are moved, and what each hash counts besides its blocks.
+const WORK_MAX: u32 = 128;
+const HASH_WORK: u32 = 4;
+/// When a hash is tried again that could not be swept.
+const RETRY: Duration = Duration::from_millis(50);
+/// How long a replica keeps fields that have expired, for commands from before that which are still on their way.
+const REPLICA_DELAY: Duration = Duration::from_secs(1);
+
+/// What the shard keeps for fields that expire.
+pub(crate) struct FieldExpiry {
+    /// When hashes are due, with the bits of their keys' hashes, and the other way round.
+    agenda: BTreeSet<(Instant, u64)>,
+    due: HashMap<u64, Instant>,
+    /// When the first hash is due that the agenda may lack.
+    horizon: Option<Instant>,
+    /// Where the walk goes on.
+    cursor: Option<u64>,
+    /// The arguments with which [`Function::HAt`] repeats the last command, if that depends on its time.
+    pub(crate) timed_call: Vec<u8>,
+}
+
+impl Default for FieldExpiry {
+    /// The memory may come from another process, so a walk is due.
+    fn default() -> Self {
+        let (agenda, due, timed_call) = Default::default();
+        Self { agenda, due, horizon: Some(Instant::default()), cursor: None, timed_call }
+    }
+}
+
+impl FieldExpiry {
+    /// Has a hash be swept at this time, unless it is due before.
+    pub(super) fn note(&mut self, hash: KeyHash, at: Instant) {
+        let bits = hash.to_bits();
+        if self.due.get(&bits).is_some_and(|due| *due <= at) {
+            return;
+        }
+        if let Some(later) = self.due.insert(bits, at) {
+            self.agenda.remove(&(later, bits));
+        }
+        self.agenda.insert((at, bits));
+        if self.agenda.len() > AGENDA_MAX
+            && let Some((at, bits)) = self.agenda.pop_last()
+        {
+            self.due.remove(&bits);
+            self.horizon = Some(self.horizon.map_or(at, |horizon| horizon.min(at)));
+        }
+    }
+
+    fn take_due(&mut self, now: Instant) -> Option<KeyHash> {
+        self.agenda.first().filter(|(at, _)| *at <= now)?;
+        let (_, bits) = self.agenda.pop_first()?;
+        self.due.remove(&bits);
+        Some(KeyHash::from_bits(bits))
+    }
+}
+
+impl Shard {
+    /// Removes a slice of the fields that have expired, but for those of keys that are locked. True if there are more.
+    pub fn sweep_fields(&mut self, now: Instant, is_locked: impl Fn(KeyHash) -> bool) -> bool {
+        self.end_stale_readings(now);
+        if self.overdue.is_some() {
+            return false;
+        }
+        let work = self.work;
+        while let Some(hash) = self.collections.expiry.take_due(now) {
+            self.work = self.work.wrapping_add(HASH_WORK);
+            match is_locked(hash) {
+                true => self.collections.expiry.note(hash, now.after(RETRY)),
+                false => self.sweep_hash(hash, now),
+            }
+            if self.work.wrapping_sub(work) >= WORK_MAX {
+                return true;
+            }
+        }
+        let expiry = &mut self.collections.expiry;
+        if expiry.cursor.is_none() && expiry.horizon.take_if(|horizon| *horizon <= now).is_some() {
+            expiry.cursor =
+                (self.collection_usage[ValueType::Hash as usize].items > 0).then_some(0);
+        }
+        expiry.cursor.is_some_and(|cursor| {
+            self.walk_for_deadlines(cursor, now);
+            true
+        })
+    }
+
+    fn walk_for_deadlines(&mut self, cursor: u64, now: Instant) {
+        let mut timed = Vec::new();
+        self.collections.expiry.cursor = self.scan_buckets(cursor, WALKED_ITEMS, |place| {
+            let mut seen = 0;
+            self.visit_place(place, |head| {
+                seen += 1;
+                timed.extend(self.is_timed(&head).then_some(head));
+            });
+            seen
+        });
+        for head in timed {
+            if let Some((_, next)) = self.deadlines_of(&head, now) {
+                self.collections.expiry.note(self.hash_of(&head), next);
+            }
+        }
+    }
+
+    fn sweep_hash(&mut self, hash: KeyHash, now: Instant) {
+        let memory = self.slab.memory();
+        let is_it = |item| self.hash_of(&Head::read(memory, item)) == hash;
+        let Some((_, item)) = self.index.find(memory, hash, is_it) else { return };
+        let head = Head::read(memory, item);
+        let key = head.key(memory).to_vec();
+        let deadlines = self.is_alive(&head, now).then(|| self.deadlines_of(&head, now));
+        let Some((live, next)) = deadlines.flatten() else { return };
+        let call = Call::new(Function::HSweep, Arguments(b""));
+        let request = Request { key: &key, hash, operation: Operation::Call(call) };
+        if self.has_tombstones() && live == 0 {
+            self.run_deferred_free();
+            self.settle_changes();
+            return self.changing(|shard| shard.remove_expired(&head, now));
+        }
+        let due =
+            if self.has_tombstones() && next <= now { next.after(REPLICA_DELAY) } else { next };
+        if due <= now && self.has_tombstones() {
+            self.sweep_replica(&request, head.version, now);
+        } else if due <= now {
+            self.execute(&request, now);
+        }
+        // If it has removed any, the next one is in the agenda already.
+        self.collections.expiry.note(hash, if due <= now { now.after(RETRY) } else { due });
+    }
+
+    /// Sweeps a record without changing it: each replica does so for itself, and nobody can tell.
+    fn sweep_replica(&mut self, request: &Request<'_>, version: u64, now: Instant) {
+        self.run_deferred_free();
+        self.settle_changes();
+        self.journal_records();
+        let (journal, next_cas) = (self.journal.take(), self.next_cas);
+        let mut arguments = Vec::new();
+        let sweep = Call::new(Function::HSweep, Arguments(b""));
+        push_timed_call(&sweep, now.before(REPLICA_DELAY), &mut arguments);
+        self.next_cas = version;
+        self.begin_change();
+        self.call_collection(request, &Call::new(Function::HAt, Arguments(&arguments)), now);
+        self.end_change();
+        (self.journal, self.next_cas) = (journal, next_cas);
+    }
+
+    /// Whether an item is a hash with fields that expire.
+    fn is_timed(&self, head: &Head) -> bool {
+        let memory = self.slab.memory();
+        self.type_of(head) == ValueType::Hash
+            && match head.chain(memory) {
+                Some(chain) => {
+                    self.chains[chain as usize].collection.as_ref().is_some_and(|it| it.is_timed())
+                }
+                None => PackedForm::of(&memory[head.value_offset(memory)..])
+                    .is_some_and(|(form, _)| form == PackedForm::Timed),
+            }
+    }
+
+    /// If it is: how many of its fields are left at `time`, and the first deadline.
+    fn deadlines_of(&mut self, head: &Head, time: Instant) -> Option<(usize, Instant)> {
+        self.is_timed(head).then_some(())?;
+        let hash = self.take_collection(Some(*head), ValueType::Hash);
+        let chunks = Chunks { shard: self, owner: head.item, now: time };
+        let deadlines = hash.next_deadline(&chunks).map(|it| (hash.live_count(time, &chunks), it));
+        match head.chain(self.slab.memory()) {
+            Some(chain) => self.chains[chain as usize].collection = Some(hash),
+            None => self.give_up(hash),
+        }
+        deadlines
+    }
+
+    /// Has a hash that was changed be swept when its first field expires.
+    #[cold]
+    pub(super) fn note_deadlines(&mut self, hash: KeyHash, collection: &Collection, now: Instant) {
+        let chunks = Chunks { shard: self, owner: ItemRef(0), now };
+        if let Some(next) = collection.next_deadline(&chunks) {
+            self.collections.expiry.note(hash, next);
+        }
+    }
+
+    /// Refuses to repeat a command of another replica that is older than a sweep here: it would miss fields.
+    #[inline]
+    pub(super) fn check_time(
+        &self,
+        head: &Head,
+        call: &Call<'_>,
+        time: Instant,
+    ) -> Result<(), Response<'static>> {
+        let chain = head.chain(self.slab.memory()).filter(|_| self.has_tombstones());
+        let hash = chain.and_then(|chain| self.chains[chain as usize].collection.as_ref());
+        if call.function == Function::HLoad || hash.is_none_or(|hash| hash.is_whole_at(time)) {
+            return Ok(());
+        }
+        Err(Response::Data(Data(
+            b"-TRYAGAIN fields have expired since the time of the command\r\n",
+        )))
+    }
+
+    /// Removes a hash all of whose fields have expired at `time`, so that a write finds none. Returns what is left.
+    #[inline]
+    pub(super) fn unless_expired(
+        &mut self,
+        request: &Request<'_>,
+        found: Option<(Entry, Head)>,
+        (time, now): (Instant, Instant),
+    ) -> Option<(Entry, Head)> {
+        if self.deadlines_of(&found?.1, time).is_none_or(|(live, _)| live > 0) {
+            return found;
+        }
+        self.count_changes(1);
+        self.remove_or_bury(request, found, now);
+        None
+    }
+
+    /// Ends a command that has changed a hash with deadlines. False if that has gone with its last field.
+    #[cold]
+    pub(super) fn end_timed_call(
+        &mut self,
+        request: &Request<'_>,
+        (call, long): (&Call<'_>, &LongCall),
+        now: Instant,
+    ) -> bool {
+        if self.journal.is_some() || self.has_tombstones() {
+            push_timed_call(call, long.time, &mut self.collections.expiry.timed_call);
+        }
+        let found = self.find_any(request.key, request.hash);
+        self.unless_expired(request, found, (long.time, now)).is_some()
+    }
+}

@@ -1,0 +1,98 @@
+//! What DUMP returns and RESTORE takes: a value, and behind it what else belongs to the item.
+//!
+//! ```text
+//! Hello world:rl1:00000007:0123456789abcdef
+//!             |   |        XXH3 of everything before its colon
+//!             |   client flags of memcached, or the type of a collection
+//!             rl1 for a string, rl2 for a collection
+//! ```
+//!
+//! As text, so that it survives wherever the value does. The value of a collection is the
+//! [arguments](crate::call::Arguments) of the command that adds its elements, so a forged one can do no more than that.
+
+use crate::ValueType;
+use crate::data::DataWriter;
+use xxhash_rust::xxh3::Xxh3Default;
+
+/// Longest value that is dumped, in bytes: its hash is computed at once, which holds up a core.
+pub const DUMPED_BYTES_MAX: usize = 4 << 20;
+/// By how much a dumped value is longer than the value.
+pub const TAIL_BYTES: usize = ":rl1:00000007:0123456789abcdef".len();
+
+/// What a dumped value is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dumped {
+    /// A string with these client flags.
+    String(u32),
+    /// The elements of a collection.
+    Collection(ValueType),
+}
+
+/// What follows a value.
+fn tail<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped) -> String {
+    let head = match kind {
+        Dumped::String(flags) => format!(":rl1:{flags:08x}"),
+        Dumped::Collection(value_type) => format!(":rl2:{:08x}", value_type as u8),
+    };
+    let mut hash = Xxh3Default::new();
+    parts.for_each(|part| hash.update(part));
+    hash.update(head.as_bytes());
+    format!("{head}:{:016x}", hash.digest())
+}
+
+/// Answers DUMP with the value that has these parts.
+pub fn write<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped, answer: &mut DataWriter<'_>) {
+    let parts: Vec<_> = parts.collect();
+    let tail = tail(parts.iter().copied(), kind);
+    let length = parts.iter().map(|part| part.len()).sum::<usize>() + tail.len();
+    answer.bytes_of(length, parts.iter().copied().chain([tail.as_bytes()]));
+}
+
+/// What DUMP returns of a string with these client flags.
+pub fn dumped(value: &[u8], flags: u32) -> Vec<u8> {
+    [value, tail([value].into_iter(), Dumped::String(flags)).as_bytes()].concat()
+}
+
+/// Whether `payload` claims to be the dump of a collection.
+pub fn is_collection(payload: &[u8]) -> bool {
+    payload.last_chunk::<TAIL_BYTES>().is_some_and(|tail| tail.starts_with(b":rl2"))
+}
+
+/// The value that was dumped as `payload`. `None` if nobody dumped it like this.
+pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
+    let at = payload.len().checked_sub(TAIL_BYTES).filter(|bytes| *bytes <= DUMPED_BYTES_MAX)?;
+    let (value, found) = payload.split_at(at);
+    let number = u32::from_str_radix(std::str::from_utf8(found.get(5..13)?).ok()?, 16).ok()?;
+    let kind = match is_collection(payload) {
+        true => Dumped::Collection(*ValueType::ALL.get(number as usize).filter(|_| number > 0)?),
+        false => Dumped::String(number),
+    };
+    (tail([value].into_iter(), kind).as_bytes() == found).then_some((value, kind))
+}
+
+/// The same of a string, with its client flags.
+pub fn restored(payload: &[u8]) -> Option<(&[u8], u32)> {
+    let (value, Dumped::String(flags)) = read(payload)? else { return None };
+    Some((value, flags))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_dumped_is_restored_and_nothing_else() {
+        for (value, flags) in [(&b""[..], 0), (b"Hello world", 7), (&[0xff; 300], u32::MAX)] {
+            let payload = dumped(value, flags);
+            assert_eq!(payload.len(), value.len() + TAIL_BYTES);
+            assert_eq!(restored(&payload), Some((value, flags)));
+            for at in 0..payload.len() {
+                let mut other = payload.clone();
+                other[at] ^= 0x20;
+                assert_eq!(restored(&other), None, "byte {at} differs");
+                assert_eq!(restored(&payload[..at]), None);
+                assert_eq!(restored(&payload[at + 1..]), None);
+            }
+        }
+    }
+}
