@@ -38,6 +38,8 @@ mod names;
 mod nodes;
 #[path = "cluster/programs.rs"]
 mod programs;
+#[path = "cluster/queues.rs"]
+mod queues;
 #[path = "cluster/reads.rs"]
 mod reads;
 #[path = "cluster/relay.rs"]

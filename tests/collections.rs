@@ -167,6 +167,36 @@ fn random_commands_are_answered_as_by_redis() {
     });
 }
 
+#[test]
+fn random_commands_on_streams_are_answered_as_by_redis() {
+    // `ID` is the number of the batch, `OLD` that of any so far.
+    const FORMS: &[&str] = &[
+        "XADD log ID-ANY VALUE VALUE",
+        "XADD log ID-ANY VALUE VALUE VALUE VALUE",
+        "XADD log MAXLEN 700 ID-ANY VALUE VALUE",
+        "XADD short MAXLEN NUMBER ID-ANY VALUE VALUE",
+        "XDEL log OLD-1 OLD ID",
+        "XLEN log",
+        "XRANGE log OLD OLD COUNT 9",
+        "XREVRANGE log (OLD-2 OLD COUNT 9",
+        "XRANGE short - +",
+        "XREAD COUNT 3 STREAMS short log OLD OLD-1",
+    ];
+    let time = std::cell::Cell::new(0);
+    compare_with_redis(100, |random| {
+        let now = time.replace(time.get() + 1) + 1;
+        let line = |_| {
+            let forms = if random.below(500) == 0 { &["XTRIM log MINID OLD"] } else { FORMS };
+            let words = random.line(forms).into_iter();
+            let mut old = || (1 + random.below(now)).to_string();
+            let id =
+                |word: String| word.replace("OLD", &old()).replace("ID-ANY", &format!("{now}-*"));
+            words.map(id).map(|it| if it == "ID" { now.to_string() } else { it }).collect()
+        };
+        (0..BATCH).map(line).collect()
+    });
+}
+
 /// Commands that depend on other keys than their own, or on all.
 const DEPENDENT: &[&str] = &[
     "RENAME KEY KEY",

@@ -11,6 +11,8 @@ mod pinning;
 mod snapshots;
 #[path = "support/steered_disk.rs"]
 mod steered_disk;
+#[path = "lifecycle/streams.rs"]
+mod streams;
 #[allow(clippy::duplicate_mod, reason = "only its way to start other servers is used")]
 mod support;
 #[path = "lifecycle/transfers.rs"]

@@ -10,6 +10,9 @@ use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, StreamR
 use ringlane_types::request::{Allowance, Operation, Response};
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
 
+/// Entries of each stream that a client gets at once who waits and names no count.
+const AWAITED_MAX: u64 = 1000;
+
 const TOO_LONG: &str = "ERR the answer is too long: ask for fewer entries with COUNT";
 
 /// XREAD at work.
@@ -40,7 +43,7 @@ impl StreamRead {
 
     fn read(&mut self, arguments: Arguments<'_>) -> Result<(), &'static str> {
         let StreamReading { count, streams, key_count, .. } = StreamReading::of(arguments)?;
-        self.count = count.unwrap_or(i64::MAX as u64);
+        self.count = count.unwrap_or(if self.waits { AWAITED_MAX } else { i64::MAX as u64 });
         for (key, id) in streams.zip(streams.skip(key_count)) {
             let id = (id != b"$").then(|| StreamId::parse(id, 0).ok_or(INVALID_STREAM_ID));
             self.streams.push((key.to_vec(), id.transpose()?));
@@ -113,9 +116,14 @@ impl Program for StreamRead {
     }
 
     fn answered(&mut self, response: &Response<'_>) {
+        let data = if let Response::Data(data) = response { *data } else { Data(b"") };
+        // Too long an answer. Who waits reads on from the last entry that it gets, and must not be stuck for good.
+        if self.waits && data.is_error() && self.count > 1 {
+            self.count = (self.count / 8).clamp(1, AWAITED_MAX);
+            return;
+        }
         let (key, behind) = &mut self.streams[self.due];
         self.due += 1;
-        let data = if let Response::Data(data) = response { *data } else { Data(b"") };
         match { data }.next() {
             Some(DataItem::Bytes(last)) => *behind = behind.or(StreamId::parse(last, 0)),
             Some(DataItem::List(0)) => {}

@@ -5,7 +5,7 @@
 //! elements calls the one who has waited longest, and that home makes another round. So elements are only taken for
 //! a client that is still there, and by a request like any other: no list holds one, and none is lost with a node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::CoreState;
@@ -62,7 +62,7 @@ pub(super) struct Waits {
     /// messages to this core they would keep it from the one that ends the transaction.
     postponed: Vec<WaitMessage>,
     /// Attempts that have come home in this turn.
-    attempts: Vec<Box<Transaction>>,
+    attempts: VecDeque<Box<Transaction>>,
     /// What other nodes are told at its end.
     notes: Vec<(Peer, WaitNote)>,
 }
@@ -84,7 +84,7 @@ impl Waits {
 
     /// Keeps an attempt that has come home until the end of the turn.
     pub(super) fn take_attempt(&mut self, transaction: Box<Transaction>) {
-        self.attempts.push(transaction);
+        self.attempts.push_back(transaction);
     }
 
     /// Has a client be looked at then, and not when it was due before.
@@ -269,7 +269,7 @@ impl CoreState {
                 self.on_wait(message, mesh);
             }
         }
-        while let Some(transaction) = self.waits.attempts.pop() {
+        while let Some(transaction) = self.waits.attempts.pop_front() {
             self.end_attempt(transaction, mesh);
         }
         if !self.waits.due.is_empty() {

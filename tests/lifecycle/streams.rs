@@ -1,0 +1,33 @@
+//! Streams come back with the ids that their entries were given.
+
+use super::live::Server;
+use super::scratch;
+use super::snapshots::{redis, stop, text};
+
+#[test]
+fn entries_and_the_last_id_survive_in_the_log_and_in_a_snapshot() {
+    let directory = scratch("streams");
+    let [snapshots, log] = ["snapshots", "log"].map(|name| directory.join(name));
+    let places = ["--snapshot-dir", text(&snapshots), "--log-dir", text(&log)];
+    let start = || Server::start(&[&places[..], &["-m", "64", "--fsync", "always"]].concat());
+    let server = start();
+    let (mut client, value) = (server.connect(), "v".repeat(200));
+    let add = format!("XADD long MAXLEN 150 * field {value}");
+    let ids: Vec<String> = (0..200).map(|_| redis(&mut client, &add)).collect();
+    assert_eq!(redis(&mut client, "XADD empty MAXLEN 0 7-7 field value"), "7-7");
+    let check = |server: &Server| {
+        let mut client = server.connect();
+        assert!(redis(&mut client, "XADD empty 7-7 field value").contains("equal or smaller"));
+        assert_eq!(redis(&mut client, "XRANGE long - +"), "*150");
+        for id in &ids[50..] {
+            let entry: Vec<String> = (0..8).map(|_| client.line()).collect();
+            assert_eq!([&entry[2], &entry[7]], [id, &value]);
+        }
+    };
+    server.signal("KILL");
+    server.ended();
+    let server = start();
+    check(&server);
+    stop(server);
+    check(&start());
+}
