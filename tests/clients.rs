@@ -121,6 +121,36 @@ fn web_frameworks_keep_their_caches_here() {
 }
 
 #[test]
+fn celery_does_each_task_once_although_a_worker_is_killed() {
+    run("jobs_celery.py");
+}
+
+#[test]
+fn rq_does_each_job_once() {
+    run("jobs_rq.py");
+}
+
+#[test]
+fn sidekiq_does_each_job_once() {
+    run("jobs_sidekiq.py");
+}
+
+#[test]
+fn bullmq_does_each_job_once_and_tells_of_it() {
+    run("jobs_bullmq.py");
+}
+
+#[test]
+fn locks_exclude_and_rate_limits_hold() {
+    run("locks_and_limits.py");
+}
+
+#[test]
+fn a_million_players_have_their_ranks() {
+    run("leaderboard.py");
+}
+
+#[test]
 fn djangos_own_tests_of_its_caches_pass() {
     run("django_suite.py");
 }

@@ -28,7 +28,7 @@ def until(holds, seconds, what):
 
 
 @contextlib.contextmanager
-def cluster(binary, copies, write=None, read=None, count=3, more=()):
+def cluster(binary, copies, write=None, read=None, count=3, more=(), memory_mib=64):
     """Nodes that keep this many copies of each key; `redis_port` is where they take cluster-aware clients."""
     links = [free_port() for _ in range(count)]
     join = ",".join(f"127.0.0.1:{port}" for port in links)
@@ -39,7 +39,7 @@ def cluster(binary, copies, write=None, read=None, count=3, more=()):
             port, admin = free_port(), free_port()
             flags = ["--redis-port", str(port), "--redis-cluster", "--cluster-listen", f"127.0.0.1:{link}"]
             flags += ["--admin", f"127.0.0.1:{admin}"]
-            nodes.append(Server(binary, 64, 1, "1m", *flags, "--join", join, *quorums, "--log", "error", *more))
+            nodes.append(Server(binary, memory_mib, 1, "1m", *flags, "--join", join, *quorums, "--log", "error", *more))
             nodes[-1].redis_port, nodes[-1].link_port, nodes[-1].admin_port = port, link, admin
         until(lambda: all(is_ready(node, count) for node in nodes), 30, "a cluster of all nodes")
         yield nodes
