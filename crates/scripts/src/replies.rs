@@ -33,7 +33,7 @@ impl Lua<'_> {
         name: &str,
         push: impl FnOnce(&mut Self) -> Fallible<T>,
     ) -> Fallible<Slot> {
-        let table = self.push_table(0)?;
+        let table = self.push_record()?;
         self.set_field(table, name, push)?;
         Ok(table)
     }

@@ -64,6 +64,10 @@ fn values_become_answers_and_answers_values() {
     let run = &mut ScriptRun::new(node());
     for (script, answer) in [
         ("return {1.9, 'a', true, false, {ok='x'}, nil, 2}", "*5 :1 $1 a :1 _ +x"),
+        (
+            "return {math.max(1, '3', 2), math.min(2, -1), ('%d%s'):format(1, ('A'):byte())}",
+            "*3 :3 :-1 $3 165",
+        ),
         ("return {err='A\\r\\nb'}", "-A  b"),
         (
             "return {{double=0.5}, {map={a=1}}, {set={a=1}}, {big_number='12'}}",

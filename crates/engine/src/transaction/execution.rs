@@ -34,6 +34,7 @@ const ROOM_BYTES_MIN: usize = 8 << 10;
 const TRANSFERRED_TIMES: usize = 3;
 /// How many times as long as its commands a transaction may be: short keys of DEL.
 const PLANNED_TIMES: usize = 4;
+const NO_CONNECTION_MEMORY: &[u8] = b"-OOM connection memory is used up: nothing was performed\r\n";
 
 /// A transaction of a connection, which processes nothing else meanwhile.
 #[derive(Debug)]
@@ -282,7 +283,7 @@ impl Engine {
         }
         let planned_bytes = PLANNED_TIMES * commands.len();
         if planned_bytes > ROOM_BYTES && !outbox.admits(planned_bytes) {
-            return refuse(b"-OOM connection memory is used up: nothing was performed\r\n");
+            return refuse(NO_CONNECTION_MEMORY);
         }
         let mut answer_bytes_max = answer_bytes_max(context);
         if transfer.as_ref().is_some_and(|transfer| transfer.is_comparison()) {

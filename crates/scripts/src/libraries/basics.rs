@@ -13,13 +13,19 @@ pub(super) const BASE: Functions = &[
     ("unpack", unpack),
     ("loadstring", load_string),
     ("collectgarbage", collect_garbage),
+    ("weigh", weigh),
     ("hasten", |lua| {
         lua.hasten_hook();
         Ok(0)
     }),
 ];
 pub(super) const TABLE: Functions = &[("insert", insert), ("remove", remove), ("concat", concat)];
-pub(super) const MATH: Functions = &[("random", random), ("randomseed", random_seed)];
+pub(super) const MATH: Functions = &[
+    ("random", random),
+    ("randomseed", random_seed),
+    ("max", |lua| extreme(lua, f64::gt)),
+    ("min", |lua| extreme(lua, f64::lt)),
+];
 pub(super) const OS: Functions =
     &[("clock", |lua| lua.give_number((lua.meter.clock)().as_secs_f64()))];
 
@@ -133,6 +139,26 @@ fn concat(lua: &mut Lua<'_>) -> Fallible<Slot> {
         lua.pop(1);
     }
     lua.give_bytes(&out)
+}
+
+/// Halts a script whose arguments are together longer than its memory. A function of C may read each as a number.
+fn weigh(lua: &mut Lua<'_>) -> Fallible<Slot> {
+    let lengths = (1..=lua.arguments()).filter_map(|slot| lua.bytes(slot)).map(<[u8]>::len);
+    let bytes = lengths.sum();
+    lua.admit(bytes)?;
+    lua.spend(bytes / 16).map(|()| 0)
+}
+
+/// The first argument that no other one `beats`.
+fn extreme(lua: &mut Lua<'_>, beats: fn(&f64, &f64) -> bool) -> Fallible<Slot> {
+    let mut best = lua.float(1)?;
+    for slot in 2..=lua.arguments() {
+        let other = lua.float(slot)?;
+        if beats(&other, &best) {
+            best = other;
+        }
+    }
+    lua.give_number(best)
 }
 
 fn random(lua: &mut Lua<'_>) -> Fallible<Slot> {

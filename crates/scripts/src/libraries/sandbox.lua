@@ -120,6 +120,10 @@ function string.gmatch(text, pattern)
   return function() return found(step(text, pattern, position)) end
 end
 string.gfind = string.gmatch
+for _, name in pairs { "char", "format" } do
+  local original, weigh = string[name], base.weigh
+  string[name] = function(...) weigh(...) return original(...) end
+end
 lua.getmetatable("").__metatable = seal { __index = seal(string) }
 
 local constants = {

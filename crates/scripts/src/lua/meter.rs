@@ -138,9 +138,15 @@ impl Meter {
         self.count(1 + bytes / STEP_BYTES);
     }
 
+    /// Counts the steps of something that is quick, unless it has to go through all that the script holds.
+    pub(super) fn count_search(&self) {
+        self.count(self.bytes.get() / (HOOK_BYTES / CHECKPOINT_STEPS));
+    }
+
     #[cold]
     fn checkpoint(&self) {
-        let passed = (self.steps.take() / CHECKPOINT_STEPS).max(1) as u32;
+        let passed = (self.steps.get() / CHECKPOINT_STEPS) as u32;
+        self.steps.set(self.steps.get() % CHECKPOINT_STEPS);
         self.checkpoints.set(self.checkpoints.get().saturating_add(passed));
         let now = (self.clock)();
         match self.slice_end.get() {
@@ -194,6 +200,7 @@ unsafe extern "C-unwind" fn hook(thread: *mut ffi::lua_State, _: *mut ffi::lua_D
     // SAFETY: `set_hook` has vouched for the thread, and this frame owns nothing.
     unsafe {
         let meter = meter_of(thread);
+        meter.steps.set(meter.steps.get() + ffi::lua_gethookcount(thread) as usize);
         meter.checkpoint();
         if meter.halted().is_some() {
             unwind(thread);

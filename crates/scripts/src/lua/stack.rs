@@ -178,6 +178,10 @@ impl<'a> Lua<'a> {
 
     /// A number, or what a string says that is one.
     pub(crate) fn number(&self, slot: Slot) -> Option<f64> {
+        if let Some(text) = self.bytes(slot) {
+            self.meter.count(text.len());
+            self.admit(0).ok()?;
+        }
         // SAFETY: the slot is valid.
         unsafe {
             let is_number =
@@ -258,6 +262,12 @@ impl<'a> Lua<'a> {
     pub(crate) fn push_table(&mut self, elements: usize) -> Fallible<Slot> {
         // SAFETY: there is room.
         self.push(|thread| unsafe { ffi::lua_createtable(thread, elements.min(4096) as c_int, 0) })
+    }
+
+    /// Pushes an empty table with room for one field.
+    pub(crate) fn push_record(&mut self) -> Fallible<Slot> {
+        // SAFETY: there is room.
+        self.push(|thread| unsafe { ffi::lua_createtable(thread, 0, 1) })
     }
 
     pub(crate) fn push_copy(&mut self, slot: Slot) -> Fallible<Slot> {
@@ -349,6 +359,8 @@ impl<'a> Lua<'a> {
     ) -> Fallible {
         self.expect_table(table);
         self.reserve(2)?;
+        // A table that was emptied keeps its size.
+        self.meter.count_search();
         let (floor, key) = (self.floor, self.push_nil()?);
         self.floor = key;
         let mut outcome = Ok(());

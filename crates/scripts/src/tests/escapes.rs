@@ -122,6 +122,7 @@ fn no_loop_outlasts_the_time_limit() {
         "local s = (' '):rep(1e5) while true do cjson.decode(s .. '1') end",
         "local t = {} for i = 1, 1e4 do t[i] = i end while true do table.sort(t, rawequal) end",
         "load(function() while true do end end)",
+        "local t, s = {}, (' '):rep(1e6) .. 1 for i = 1, 7000 do t[i] = s end return math.max(unpack(t))",
     ];
     answer(&loops.map(|script| (script, "--script-time-limit")));
     answer(&[("return #(''):rep(2^53)", ":0")]);
@@ -131,6 +132,7 @@ fn no_loop_outlasts_the_time_limit() {
 fn nothing_outgrows_the_memory_limit() {
     let hogs = [
         "return ('a'):rep(2^40)",
+        "local t, s = {}, (' '):rep(1e6) .. 1 for i = 1, 7000 do t[i] = s end return string.char(unpack(t))",
         "local s = 'a' while true do pcall(function() s = s .. s end) end",
         "local t, s = {}, ('a'):rep(1e5) for i = 1, 99 do t[i] = s end return table.concat(t)",
         "local s = ('a'):rep(1e5) return s:sub(1, 50):gsub('', {[''] = s})",

@@ -35,7 +35,7 @@ pub struct ScriptHost {
 /// The idle interpreters of a core, in cache lines of their own.
 #[derive(Default)]
 #[repr(align(128))]
-#[expect(clippy::vec_box, reason = "they are large, and taken out for every script")]
+#[allow(clippy::vec_box, reason = "they are large, and taken out for every script")]
 struct Pool(Mutex<Vec<Box<Runner>>>);
 
 /// A command about scripts, and who gives it.

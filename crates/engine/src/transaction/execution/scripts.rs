@@ -201,6 +201,11 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Stage {
         let mut transaction = self.lone_transaction(context, outbox);
+        let planned_bytes = super::PLANNED_TIMES * call.arguments.0.len();
+        if planned_bytes > super::ROOM_BYTES && !outbox.admits(planned_bytes) {
+            transaction.fail(super::NO_CONNECTION_MEMORY);
+            return Stage::Planning(transaction);
+        }
         let is_clustered = self.cluster_part.is_some();
         if is_clustered && self.script_keys(&call).next().is_some() {
             if let Err(error) = self.plan_script_step(&mut transaction, host, &call) {
