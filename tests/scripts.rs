@@ -151,6 +151,11 @@ fn each_command_needs_the_rights_of_the_user() {
     ] {
         assert!(call(command).contains("not allowed from script"), "{command}");
     }
+    server.wait_for("the log of refusals", |_| {
+        let client = &mut server.connect();
+        ask(client, &["AUTH", "secret"]);
+        ask(client, &["ACL", "LOG", "100"]).to_lowercase().contains("sunion")
+    });
 }
 
 #[test]

@@ -81,12 +81,24 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         snapshots: super::snapshots::resolve(&settings)?,
         journal: super::journal::resolve(&settings)?,
         warm: super::warm::resolve(&settings)?,
-        pid_file: settings.pid_file,
+        pid_file: settings.pid_file.clone(),
         queues: Queues::for_cores(cpus.len()),
         cluster,
         cpus,
         ..Config::default()
     };
+    replace_defaults(&settings, &mut config);
+    if settings.max_connections.is_none() {
+        fit_connections(&mut config, host, &mut notes);
+    }
+    config.check().map_err(|error| CliError(error.to_string()))?;
+    notes.extend(config.cluster.as_ref().and_then(cluster::note));
+    notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
+    Ok(Resolution { config, notes })
+}
+
+/// The settings that are taken as they are given.
+fn replace_defaults(settings: &Settings, config: &mut Config) {
     take_given! { settings => config:
         backlog => backlog;
         busy_poll => busy_poll;
@@ -98,13 +110,6 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         script_time_limit => scripts.time_limit;
         script_busy_after => scripts.busy_after;
     }
-    if settings.max_connections.is_none() {
-        fit_connections(&mut config, host, &mut notes);
-    }
-    config.check().map_err(|error| CliError(error.to_string()))?;
-    notes.extend(config.cluster.as_ref().and_then(cluster::note));
-    notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
-    Ok(Resolution { config, notes })
 }
 
 /// A number that is far too high stays too high, for the check to say so.

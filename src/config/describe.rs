@@ -24,25 +24,8 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
         Some(span) => format!("{} s", span.as_secs()),
         None => none.to_owned(),
     };
-    let mut listening: Vec<String> = config.main_addresses().map(|it| it.to_string()).collect();
-    if let Some(unix) = &config.unix_socket {
-        listening.push(format!("{} (mode {:o})", unix.path.display(), unix.mode));
-    }
     let cores = config.core_count();
-    line("listen", listening.join(", "));
-    if let Some(port) = config.redis_port {
-        let mode = if config.redis_cluster { ", in cluster mode" } else { "" };
-        line("Redis port", format!("{port}{mode}"));
-    }
-    if let Some(port) = config.http_port {
-        line("HTTP port", port.to_string());
-    }
-    if let Some(base) = config.shard_ports {
-        line("shard ports", format!("{base} to {}", base as usize + cores - 1));
-    }
-    if let Some(admin) = config.admin {
-        line("admin", admin.to_string());
-    }
+    describe_ports(config, &mut line);
     line("cores", format!("{cores} on CPU {}", ranges(&config.cpus)));
     let per_core = config.shard().memory_bytes;
     line("memory", format!("{}, {} per core", Size(config.memory_bytes), mebibytes(per_core)));
@@ -96,6 +79,27 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     }
     line("slow log", slow_log(config.slow_log));
     line("log", config.log.name().into());
+}
+
+fn describe_ports(config: &Config, line: &mut impl FnMut(&str, String)) {
+    let mut listening: Vec<String> = config.main_addresses().map(|it| it.to_string()).collect();
+    if let Some(unix) = &config.unix_socket {
+        listening.push(format!("{} (mode {:o})", unix.path.display(), unix.mode));
+    }
+    line("listen", listening.join(", "));
+    if let Some(port) = config.redis_port {
+        let mode = if config.redis_cluster { ", in cluster mode" } else { "" };
+        line("Redis port", format!("{port}{mode}"));
+    }
+    if let Some(port) = config.http_port {
+        line("HTTP port", port.to_string());
+    }
+    if let Some(base) = config.shard_ports {
+        line("shard ports", format!("{base} to {}", base as usize + config.core_count() - 1));
+    }
+    if let Some(admin) = config.admin {
+        line("admin", admin.to_string());
+    }
 }
 
 fn lfu(LfuConfig { log_factor, decay_minutes }: LfuConfig) -> String {

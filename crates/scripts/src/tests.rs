@@ -19,7 +19,10 @@ fn clock() -> Duration {
 }
 
 fn node() -> Arc<Scripts> {
-    let time_limit = Duration::from_millis(200);
+    node_with(Duration::from_millis(200))
+}
+
+fn node_with(time_limit: Duration) -> Arc<Scripts> {
     Arc::new(Scripts::new(ScriptSettings { memory_bytes: 4 << 20, time_limit, clock, seed: 1 }))
 }
 

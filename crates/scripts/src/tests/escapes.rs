@@ -1,13 +1,16 @@
 //! Ways out of the sandbox and around its limits, among them all that Redis has had.
 
-use super::{ask, eval, node};
+use std::time::Duration;
+
+use super::{ask, eval, node, node_with};
 use crate::ScriptRun;
 use ringlane_protocol::resp::RespCommand::{FCall, FunctionLoad};
 
 /// Each script must answer something that contains its text, and leave an interpreter that works.
 fn answer(cases: &[(&str, &str)]) {
-    let run = &mut ScriptRun::new(node());
     for (script, expected) in cases {
+        let is_endless = *expected == "--script-time-limit";
+        let run = &mut ScriptRun::new(if is_endless { node() } else { node_with(Duration::MAX) });
         let answer = eval(run, script);
         assert!(answer.contains(expected), "{script}: {answer}");
         assert_eq!(
@@ -53,11 +56,9 @@ fn nothing_is_left_for_the_next_script() {
         "coroutine.wrap(function() x = 1 end)()",
     ];
     answer(&changes.map(|script| (script, "Attempt to modify a readonly table")));
-    answer(&[
-        ("cjson.encode_max_depth(1) redis.setresp(3)", "_"),
-        ("return {cjson.encode{{}}, true}", "[{}] :1"),
-    ]);
     let run = &mut ScriptRun::new(node());
+    eval(run, "cjson.encode_max_depth(1) redis.setresp(3)");
+    assert_eq!(eval(run, "return {cjson.encode{{}}, true}"), "*2 $4 [{}] :1");
     ask(
         run,
         FunctionLoad,

@@ -366,11 +366,22 @@ impl Engine {
         let reply = Reply::plain(ReplyForm::Resp(form));
         self.commands.end(Failure::of(&reply.form, &response));
         write_answer(&reply, &response, &mut session.pipeline, context.now, out);
-        while !messages.is_empty()
-            && let step = RespDecoder::default().next_collected(messages, context)
-            && let Step::Channel { consumed, command, reply } = step.unanswered()
-            && let ChannelCommand::Publish { .. } = command
-        {
+        while !messages.is_empty() {
+            let database = resp(&mut session.decoder).database();
+            let mut decoder = RespDecoder::of_script(session.user.clone(), database);
+            let mut step = decoder.next_collected(messages, context).unanswered();
+            let Step::Channel {
+                consumed,
+                command: command @ ChannelCommand::Publish { .. },
+                reply,
+            } = step
+            else {
+                if let Step::Admin { reply, .. } = step {
+                    // Only to have it logged.
+                    let _ = self.authorize_step(session, (&mut step, &reply));
+                }
+                break;
+            };
             self.perform_on_channel(session, command, &reply, context.now, out, outbox);
             self.commands.call(&reply.form);
             messages = &messages[consumed..];

@@ -48,12 +48,14 @@ pub(crate) struct Runner {
     /// The command is a program, which is at work unless it is done.
     nested: Option<Box<dyn Program>>,
     is_nested_done: bool,
-    /// What it has published so far, behind room for a heading.
+    /// What it has published so far.
     messages: Vec<u8>,
     message_count: usize,
+    /// The first command that its user had no right to, for the log of those.
+    denied: Vec<u8>,
 }
 
-/// The PUBLISH commands of a script, and its answer.
+/// The PUBLISH commands of a script with one behind them that it was denied, and its answer.
 pub(crate) fn published_and_answer(data: Data<'_>) -> (&[u8], Data<'_>) {
     let split = || {
         let (length, rest) = data.0.strip_prefix(&[WITH_MESSAGES])?.split_first_chunk()?;
@@ -78,6 +80,7 @@ impl Runner {
             is_nested_done: false,
             messages: Vec::new(),
             message_count: 0,
+            denied: Vec::new(),
         }
     }
 
@@ -215,6 +218,9 @@ impl Runner {
             }
             Step::Admin { command: AdminCommand::Denied(denial), reply, .. } => {
                 encode_admin(&reply, AdminAnswer::Forbidden(denial), out);
+                if self.denied.is_empty() && rest.len() <= KEPT_BYTES {
+                    self.denied = rest.to_vec();
+                }
             }
             Step::Admin {
                 command: AdminCommand::Resp(RespQuery::AwaitReplicas { .. }), ..
@@ -277,6 +283,7 @@ impl Runner {
         if self.run.buffer.len() > answer_bytes_max {
             self.refuse("OOM the script has run, but its answer is too long");
         }
+        self.messages.extend(mem::take(&mut self.denied));
         if !self.messages.is_empty() {
             let length = (self.messages.len() as u32).to_le_bytes();
             self.run.buffer =
