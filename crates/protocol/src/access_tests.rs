@@ -266,7 +266,9 @@ fn rows_of_redis_say_what_their_requests_do() {
 fn who_may_not_write_can_change_nothing() {
     let memcached = MEMCACHED_COMMANDS.iter();
     let compact = OPCODES.iter().map(|spec| &spec.command);
+    // Each command of a script needs its own right, and libraries are no items.
     let resp = RESP_COMMANDS.iter().map(|row| &row.command);
+    let resp = resp.filter(|spec| !spec.categories.contain(Categories::SCRIPTING));
     for spec in memcached.chain(compact).chain(resp) {
         let writes = spec.access_max > Access::Read || spec.categories.contain(FLUSH);
         assert_eq!(writes, spec.categories.contain(Categories::WRITE), "{}", spec.name);
