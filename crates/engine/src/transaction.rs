@@ -398,7 +398,7 @@ impl Engine {
                 self.transactions.replicating.accept(transaction, self.pinned);
             }
             Phase::Locking => self.transactions.locking.push_back(transaction),
-            Phase::Following | Phase::Performing => {
+            Phase::Following | Phase::Performing | Phase::Unlocking => {
                 self.transactions.performing.push_back(transaction);
             }
             phase => unreachable!("{phase:?} begins where the phase before it ends"),

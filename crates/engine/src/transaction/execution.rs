@@ -342,7 +342,7 @@ impl Engine {
                     let is_reserved = outbox.reserve(ROOM_BYTES, Claim::Usual);
                     execution.reserved = if is_reserved { ROOM_BYTES } else { 0 };
                     let room = execution.reserved.max(ROOM_BYTES_MIN);
-                    self.send_off(&mut execution, room, context.now, outbox);
+                    self.send_off(&mut execution, (room, Some(session)), context.now, outbox);
                 }
                 Stage::AwaitingRoom(..) => {
                     if !self.grant_room(&mut execution, context.now, outbox) {
@@ -403,15 +403,15 @@ impl Engine {
             return false;
         }
         execution.reserved = held;
-        self.send_off(execution, bytes, now, outbox);
+        self.send_off(execution, (bytes, None), now, outbox);
         true
     }
 
-    /// Sends a transaction on its way, or performs it here and now.
+    /// Sends a transaction on its way, or performs it here and now. A `session` has its turn.
     fn send_off(
         &mut self,
         execution: &mut Execution,
-        room: usize,
+        (room, session): (usize, Option<&mut Session>),
         now: Instant,
         outbox: &mut impl Outbox,
     ) {
@@ -439,6 +439,13 @@ impl Engine {
             self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
             return execution.come_home(transaction);
+        }
+        let is_program = execution.purpose == Purpose::Program;
+        if let Some(session) = session.filter(|_| is_program && core == here && is_free) {
+            session.spend(self.begin_at_once(&mut transaction, now));
+            if transaction.is_done() {
+                return execution.come_home(transaction);
+            }
         }
         outbox.transact(core, transaction);
     }

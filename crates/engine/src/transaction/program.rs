@@ -34,6 +34,10 @@ pub(super) const UNDECLARED: &[u8] =
 /// What an argument of a request counts, in requests: each may be looked up or stored.
 const ARGUMENT_REQUESTS: u32 = 2;
 
+/// Most keys of one that begins in the turn of its connection, and how many requests it may take of that.
+const KEYS_AT_ONCE: usize = 16;
+const REQUESTS_AT_ONCE: u32 = 128;
+
 /// The programs of a transaction.
 #[derive(Debug, Default)]
 pub(super) struct Programs {
@@ -254,6 +258,25 @@ impl Engine {
         let running = Running { program, needs, claims, database, databases, request, due: None };
         script.programs.running.push(running);
         transaction.begin_stage();
+    }
+
+    /// Begins a transaction here and now if it is nothing but a program on a few keys of this core, and no other
+    /// is here. Most end at once, which saves them two turns. Returns for how many requests that counts.
+    pub(super) fn begin_at_once(&mut self, transaction: &mut Transaction, now: Instant) -> u32 {
+        let is_alone = transaction.script.as_ref().is_some_and(|it| it.programs.is_alone);
+        let is_few =
+            matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
+        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding);
+        if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
+            return 0;
+        }
+        let mut budget = REQUESTS_AT_ONCE;
+        // Watchers hear as much of it as of one that travels.
+        let client = self.monitor().and_then(|monitor| monitor.current.take());
+        // Wherever it has come to, it can be accepted there.
+        let _ = self.advance_as_change(transaction, now, &mut budget);
+        self.attribute_to(client);
+        REQUESTS_AT_ONCE - budget
     }
 
     fn hash_among(&self, databases: &DatabaseMap, key: Key<'_>) -> KeyHash {

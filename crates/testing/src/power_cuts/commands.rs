@@ -40,7 +40,15 @@ const SORTED_SETS: &[&str] = &[
     "ZREM K N",
 ];
 /// Only within transactions.
-const SEVERAL: &[&str] = &["RENAME K L", "COPY K L REPLACE", "MSET K V L V", "DEL K L"];
+const SEVERAL: &[&str] = &[
+    "RENAME K L",
+    "COPY K L REPLACE",
+    "MSET K V L V",
+    "DEL K L",
+    "LMOVE list queue LEFT RIGHT",
+    "ZUNIONSTORE K 2 zset set",
+    "SORT set ALPHA STORE K",
+];
 const ALL_KEYS: &[&str] = &["FLUSHDB", "SWAPDB 0 1"];
 const MEMCACHED: &[&str] = &[
     "set K N 0 2\r\nok",
