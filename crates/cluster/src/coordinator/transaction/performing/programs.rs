@@ -8,7 +8,7 @@ use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::{Allowance, Request, Response};
 
-/// Most that the programs of a transaction compute, in requests: about ten thousand elements.
+/// Most that the programs of a transaction compute, in requests. What these do to the store has a limit of its own.
 const COMPUTED_MAX: usize = 24 << 10;
 /// What a request of a program counts as.
 const REQUEST_WORK: usize = 4;
