@@ -115,6 +115,14 @@ fn answers_have_any_length_and_stay_in_order() {
         ranked.as_chunks_mut::<2>().0.reverse();
         assert!(ranked == pairs[5..COUNT - 3].as_flattened());
     }
+    // Several, so that one is on the core of the key: there nothing else arrives that would resume it.
+    for _ in 0..6 {
+        let mut leaving = Client::of(&server);
+        let last = [command(&["LRANGE", "list", "0", "2999"]), command(&["QUIT"])].concat();
+        leaving.0.get_mut().write_all(&last).expect("it reads");
+        assert!(leaving.answer() == all[..3000]);
+        assert_eq!(leaving.answer(), ["+OK"]);
+    }
 }
 
 #[test]

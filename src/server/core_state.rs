@@ -451,6 +451,7 @@ impl CoreState {
                 }
                 Stop::Close => {
                     connection.life.advance(Life::Draining);
+                    self.list_if_deferred(index);
                     return input.len();
                 }
             }

@@ -48,6 +48,17 @@ impl Shard {
             Function::Dump => drop(self.take_unfinished_call()),
             _ => {}
         }
+        self.call_string(request, call, now)
+    }
+
+    /// Runs one that works on a string, or on an item whatever its value is.
+    #[inline(always)]
+    fn call_string(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
         if !reads && !self.make_index_room(request.hash, now) {
