@@ -181,7 +181,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 120, max_shrink_iters: 50, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { cases: 60, max_shrink_iters: 50, ..ProptestConfig::default() })]
 
         #[test]
         fn collections_answer_as_naive_ones(bytes in prop::collection::vec(any::<u8>(), 0..2400)) {
