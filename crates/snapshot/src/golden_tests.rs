@@ -83,7 +83,10 @@ fn records_and_their_types_have_these_bytes() {
     records().iter().for_each(|record| record.put(&mut written));
     assert_eq!(written, golden);
     assert_eq!(SavedRecords::new(&golden).collect::<Vec<_>>(), records().map(Ok));
-    assert_eq!(ValueType::ALL.map(ValueType::name), ["string", "list", "set", "hash", "zset"]);
+    assert_eq!(
+        ValueType::ALL.map(ValueType::name),
+        ["string", "list", "set", "hash", "zset", "stream"]
+    );
 }
 
 #[test]
