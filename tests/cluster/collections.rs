@@ -76,12 +76,14 @@ fn all_replicas_hold_the_same_and_none_is_sent_a_large_collection() {
     let mut clients: Vec<_> = cluster.up().map(Node::client).collect();
     for (name, count) in [("small", 20), ("large", 1500)] {
         fill(&mut clients[0], name, 0..count);
+        await_copies(&cluster, name, &contents(&mut clients[0], name));
+        let copied_before = copied(&cluster);
         stir(&mut clients[1], name);
         let expected = contents(&mut clients[2], name);
         assert_eq!((expected[0].len(), expected[1].len()), (count - 9 + 3, count - 9));
         await_copies(&cluster, name, &expected);
+        assert_eq!(copied(&cluster), copied_before);
     }
-    assert_eq!(copied(&cluster), 0);
     for name in ["small", "large"] {
         let expected = contents(&mut clients[0], name);
         for (from, to) in [("hash", "other"), ("other", "hash")] {
@@ -184,11 +186,59 @@ fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
 }
 
 #[test]
+fn what_programs_and_scripts_do_to_large_collections_is_on_all_replicas_and_in_their_copies() {
+    let flags = [&THREE_COPIES[..], &["--scripts", "on"]].concat();
+    let Some(mut cluster) = Cluster::form(3, &flags) else { return };
+    let mut client = cluster.nodes[0].client();
+    fill(&mut client, "a", 0..1000);
+    let numbers = Vec::from_iter((0..500).map(|it| (it * 100_000).to_string())).join(" ");
+    let change = |client: &mut Client, round: usize| {
+        for command in [
+            "LMOVE {a}list {a}list LEFT RIGHT".into(),
+            "SMOVE {a}set {a}other element-5".into(),
+            "ZUNIONSTORE {a}union 2 {a}zset {a}set".into(),
+            format!("SADD {{a}}numbers {numbers}"),
+            format!("HEXPIREAT {{a}}hash 4000000000 FIELDS 1 {round}"),
+            format!("XADD {{a}}stream * field {}", "x".repeat(1500)),
+            // It comes upon a key after it has changed a large collection, and so is undone once.
+            "EVAL return(redis.call('SET','{a}'..redis.call('LPOP',KEYS[1]),1)) 1 {a}list".into(),
+        ] {
+            let told = ask(client, &command);
+            assert!(!told[0].starts_with('-'), "{command}: {told:?}");
+        }
+    };
+    let all = |client: &mut Client| {
+        let reads = [
+            "ZRANGE {a}union 0 -1 WITHSCORES",
+            "SCARD {a}numbers",
+            "HEXPIRETIME {a}hash FIELDS 4 0 1 2 3",
+            "XRANGE {a}stream - +",
+        ];
+        [contents(client, "a"), reads.map(|read| ask(client, read)).to_vec()].concat()
+    };
+    for round in 0..3 {
+        change(&mut client, round);
+        if round == 1 {
+            cluster.nodes[2].kill();
+            cluster.nodes[2].start();
+            cluster.wait_ready();
+        }
+        let expected = all(&mut client);
+        assert_eq!(expected[0].len(), 999 - round);
+        for mut own in cluster.up().map(Node::client) {
+            ask(&mut own, "READONLY");
+            wait_for("a copy", || all(&mut own) == expected);
+        }
+    }
+}
+
+#[test]
 fn a_replica_that_was_stopped_has_the_commands_that_it_missed() {
     let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
     let mut client = cluster.nodes[0].client();
     fill(&mut client, "a", 0..1000);
     await_copies(&cluster, "a", &contents(&mut client, "a"));
+    let copied_before = copied(&cluster);
     cluster.nodes[2].freeze();
     cluster.wait_state(2, "dead");
     fill(&mut client, "a", 1000..1500);
@@ -196,7 +246,7 @@ fn a_replica_that_was_stopped_has_the_commands_that_it_missed() {
     cluster.nodes[2].resume();
     cluster.wait_ready();
     await_copies(&cluster, "a", &contents(&mut client, "a"));
-    assert_eq!(copied(&cluster), 0);
+    assert_eq!(copied(&cluster), copied_before);
 }
 
 #[test]

@@ -142,6 +142,7 @@ impl Shard {
         }
         let due =
             if self.has_tombstones() && next <= now { next.after(REPLICA_DELAY) } else { next };
+        let due = due.max(self.collections.replication.spares_fields_until);
         if due <= now && self.has_tombstones() {
             self.sweep_replica(&request, head.version, now);
         } else if due <= now {

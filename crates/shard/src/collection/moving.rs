@@ -27,6 +27,10 @@ const PIECE_STRINGS: usize = 256;
 /// So many more of a list, which are not looked up.
 const LIST_TIMES: usize = 4;
 
+/// A hash that has arrived is sent the commands of all the time that its copy took, and they need the fields that
+/// have expired since. Without those it would be copied again and again.
+const FIELDS_SPARED_FOR: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// A collection that is being sent.
 pub(super) struct Export {
     number: u64,
@@ -202,6 +206,7 @@ impl Shard {
         let stored = (collection.value_type(), &shape, import.chain);
         if collection.is_timed() {
             self.collections.expiry.note(request.hash, now);
+            self.collections.replication.spares_fields_until = now.after(FIELDS_SPARED_FOR);
         }
         let deadline = self.write_collection(request, import.item, stored, None, now);
         self.link(request, import.item, &shape, deadline);

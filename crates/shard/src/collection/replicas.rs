@@ -26,6 +26,8 @@ pub(crate) struct Replication {
     /// The number of the latest of either.
     pub(super) last_number: u64,
     pub(super) checkpoints: Vec<Checkpoint>,
+    /// Until when fields that have expired are not swept.
+    pub(super) spares_fields_until: Instant,
     /// Whether the last command has changed its collection.
     pub(super) has_changed: bool,
     /// While the log is replayed: the versions that it has given to collections.
