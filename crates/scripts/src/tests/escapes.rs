@@ -141,7 +141,7 @@ fn nothing_outgrows_the_memory_limit() {
         "local t = {('a'):rep(1e5)} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
         "local t = {('a'):rep(1e5)} for i = 1, 14 do t = {t, t} end return cmsgpack.pack(t)",
         "local t, s = {}, ('a'):rep(1e5) for i = 1, 99 do t[i] = s end redis.call(unpack(t))",
-        "local s = ('a'):rep(1e6) local function f() local n = 0 string.gsub('ab', '.', function() n = n + 1 return n == 1 and s or f() end) end f()",
+        "local s = ('a'):rep(5e5) local function f() s = s .. 1 local n = 0 string.gsub('ab', '.', function() n = n + 1 return n == 1 and s or f() end) end f()",
     ];
     answer(&hogs.map(|script| (script, "--script-memory")));
 }
