@@ -79,7 +79,6 @@ fn commands_of_a_script_may_take_slices() {
         assert_eq!(ask(client, &["EVAL", script, "1", key]), "$-1");
         assert_eq!(ask(client, &["EVAL", reading, "1", key]), ":20000 :4");
     }
-    // Too large to be copied at once.
     let renaming = "for i = 1, 3000 do redis.call('rpush', KEYS[1], ('x'):rep(1000)) end
         return {redis.call('rename', KEYS[1], KEYS[2]), redis.call('llen', KEYS[1]), redis.call('llen', KEYS[2])}";
     assert_eq!(ask(client, &["EVAL", renaming, "2", "old", "new"]), "+OK :0 :3000");

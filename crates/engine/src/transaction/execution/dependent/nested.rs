@@ -8,12 +8,10 @@ use crate::transaction::OWN;
 use crate::transaction::messages::encoded;
 use crate::transaction::transfer::event_of;
 use ringlane_functions::Chain;
-use ringlane_programs::Copying;
-use ringlane_protocol::resp::{RespDecoder, RespForm, Transfer, TransferKind};
+use ringlane_protocol::resp::{RespDecoder, RespForm};
 use ringlane_protocol::{Context, ReplyForm, Step};
 use ringlane_types::codec;
 use ringlane_types::data::Data;
-use ringlane_types::key::Key;
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
 use ringlane_types::request::{Request, Response};
 use ringlane_types::transaction::Link;
@@ -43,21 +41,7 @@ pub(crate) fn nested_program(
     }
     let form = RespForm::new(form_of(reply).command, true);
     let is_transfer = matches!(chained, Chained::Transfer(_));
-    let copying = match chained {
-        Chained::Transfer(Transfer {
-            kind: TransferKind::Value { moves, replaces },
-            mut sources,
-            target,
-        }) => {
-            let source = sources.next().map(|bytes| Key { database: decoder.database(), bytes });
-            let keys = source.zip(target).filter(|(source, target)| source != target);
-            keys.map(|keys| Copying::new(keys, (moves, replaces), event_of(form.command)))
-        }
-        _ => None,
-    };
     let program = ChainProgram {
-        copying,
-        needs_pieces: false,
         links,
         chain: Chain::default(),
         responses: Vec::new(),
@@ -74,9 +58,6 @@ pub(crate) fn nested_program(
 /// has all that it asks for.
 #[derive(Debug)]
 struct ChainProgram {
-    /// What takes over if the source turns out to be a large collection.
-    copying: Option<Copying>,
-    needs_pieces: bool,
     /// Those that are still to be followed, with their requests.
     links: VecDeque<(Link, Vec<u8>)>,
     chain: Chain,
@@ -92,10 +73,7 @@ struct ChainProgram {
 }
 
 impl Program for ChainProgram {
-    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
-        if self.needs_pieces {
-            return self.copying.as_mut().expect("it has taken over").next(context);
-        }
+    fn next(&mut self, _: &ProgramContext) -> ProgramStep<'_> {
         let Some((link, request)) = self.links.front() else {
             let decision =
                 self.decision.as_ref().map(|(response, key)| (response.clone(), &key[..]));
@@ -135,13 +113,6 @@ impl Program for ChainProgram {
     }
 
     fn answered(&mut self, response: &Response<'_>) {
-        match &mut self.copying {
-            Some(copying) if self.needs_pieces => copying.answered(response),
-            // Of all requests of such a chain only the one for a copy is answered with a number, and only then.
-            Some(_) if matches!(response, Response::Data(Data([b':', ..]))) => {
-                self.needs_pieces = true
-            }
-            _ => self.responses.push(encoded(response)),
-        }
+        self.responses.push(encoded(response));
     }
 }
