@@ -1,10 +1,8 @@
 //! Scripts on a real server: atomic over cores, bounded, under their user's rights, and kept.
 
 mod live;
-#[path = "support/resp.rs"]
-mod resp;
 
-use live::{Client, Server};
+use live::{Client, Server, resp};
 
 const ON: [&str; 4] = ["--scripts", "on", "--cpus", "0,0"];
 

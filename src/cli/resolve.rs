@@ -6,9 +6,9 @@ use ringlane::config::describe;
 use ringlane::config::notifications::Notifications;
 use ringlane::config::tls::TlsConfig;
 use ringlane::config::{
-    AddressLimits, CONNECTION_MEMORY_BYTES, CONNECTIONS_MAX, CORE_CONNECTION_MEMORY_BYTES,
-    CORE_MEMORY_BYTES_MIN, Config, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, PORT, Permissions,
-    Queues, SlowLogConfig, TRACKING_MEMORY_BYTES, UnixSocket, size::Size,
+    AddressLimits, CONNECTION_MEMORY_BYTES, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
+    Config, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, PORT, Permissions, Queues, SlowLogConfig,
+    UnixSocket, size::Size,
 };
 use ringlane::server::host::HostFacts;
 use ringlane::server::preflight;
@@ -16,7 +16,7 @@ use ringlane_shard::{Eviction, LfuConfig, Thresholds};
 use ringlane_types::key::Database;
 
 use super::settings::{Settings, take_given};
-use super::{CliError, cluster, tls};
+use super::{CliError, cluster, tls, users_file};
 
 /// A configuration, and how the host changed the documented defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,6 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     };
     let item_bytes_max = settings.max_item_size.map_or(1 << 20, |size| size.0);
     let cpus = cpus(&settings, host, memory_bytes, item_bytes_max, &mut notes)?;
-    let cluster = cluster::resolve(&settings)?;
     let mut config = Config {
         listen,
         port,
@@ -58,18 +57,11 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         databases: databases(&settings),
         pinned_databases: settings.pinned_databases.unwrap_or_default().0,
         default_ttl: settings.default_ttl.map(|ttl| ttl.0),
-        connections_max: settings.max_connections.map_or(CONNECTIONS_MAX, |count| count.0),
         redis_connections_max: settings.redis_connections.map(|count| count.0),
         per_address: address_limits(&settings),
-        connection_memory_bytes: settings.connection_memory.map_or_else(
-            || CONNECTION_MEMORY_BYTES.max(CORE_CONNECTION_MEMORY_BYTES * cpus.len() as u64),
-            |size| size.0,
-        ),
-        tracking_memory_bytes: settings
-            .tracking_memory
-            .map_or(TRACKING_MEMORY_BYTES, |size| size.0),
+        connection_memory_bytes: connection_memory(&settings, cpus.len()),
         idle_timeout: settings.idle_timeout.map(|timeout| timeout.0),
-        auth_file: super::users_file::resolve(&settings)?,
+        auth_file: users_file::resolve(settings.auth_file.as_ref(), settings.requirepass.as_ref())?,
         tls: tls::resolve(&settings)?,
         admin: settings.admin.map(|address| address.0),
         log: settings.log.map_or(log_level(settings.verbose), |name| name.0),
@@ -83,7 +75,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         warm: super::warm::resolve(&settings)?,
         pid_file: settings.pid_file.clone(),
         queues: Queues::for_cores(cpus.len()),
-        cluster,
+        cluster: cluster::resolve(&settings)?,
         cpus,
         ..Config::default()
     };
@@ -97,10 +89,17 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     Ok(Resolution { config, notes })
 }
 
+fn connection_memory(settings: &Settings, cores: usize) -> u64 {
+    let usual = CONNECTION_MEMORY_BYTES.max(CORE_CONNECTION_MEMORY_BYTES * cores as u64);
+    settings.connection_memory.map_or(usual, |size| size.0)
+}
+
 /// The settings that are taken as they are given.
 fn replace_defaults(settings: &Settings, config: &mut Config) {
     take_given! { settings => config:
         backlog => backlog;
+        max_connections => connections_max;
+        tracking_memory => tracking_memory_bytes;
         busy_poll => busy_poll;
         gather => gather;
         log_format => log_format;

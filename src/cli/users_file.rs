@@ -9,7 +9,6 @@ use ringlane::server::users_file::{hash_password, read_users};
 use ringlane_types::users::{PASSWORD_BYTES_MAX, Users};
 
 use super::CliError;
-use super::settings::Settings;
 
 /// The users in a file, read during parsing so that an error names the setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,9 +37,12 @@ impl FromStr for OnlyPassword {
 }
 
 /// Who may log in; `None` if nobody has to.
-pub(super) fn resolve(settings: &Settings) -> Result<Option<AuthFile>, CliError> {
-    match (&settings.auth_file, &settings.requirepass) {
-        (file, None) => Ok(file.as_ref().map(|file| file.0.clone())),
+pub(super) fn resolve(
+    file: Option<&UsersFile>,
+    password: Option<&OnlyPassword>,
+) -> Result<Option<AuthFile>, CliError> {
+    match (file, password) {
+        (file, None) => Ok(file.map(|file| file.0.clone())),
         (None, Some(OnlyPassword(Some(users)))) => {
             Ok(Some(AuthFile { path: None, users: users.clone() }))
         }

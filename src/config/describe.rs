@@ -27,21 +27,7 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     let cores = config.core_count();
     describe_ports(config, &mut line);
     line("cores", format!("{cores} on CPU {}", ranges(&config.cpus)));
-    let per_core = config.shard().memory_bytes;
-    line("memory", format!("{}, {} per core", Size(config.memory_bytes), mebibytes(per_core)));
-    line("memory max", Size(config.memory_bytes_max.unwrap_or(config.memory_bytes)).to_string());
-    line(
-        "max entries",
-        config.items_max.map_or("as many as fit".into(), |items| items.to_string()),
-    );
-    line("memory locked", if config.lock_memory { "yes" } else { "no" }.into());
-    line("max item size", Size(config.item_bytes_max as u64).to_string());
-    line("eviction", config.eviction.name().into());
-    line("packed", super::thresholds::described(&config.thresholds));
-    line("lfu", lfu(config.lfu));
-    line("databases", config.limits().databases.to_string());
-    let pinned = config.pinned_databases.to_string();
-    line("pinned databases", if pinned.is_empty() { "none".into() } else { pinned });
+    describe_items(config, &mut line);
     line("scripts", config.scripts.describe());
     line("default TTL", span(config.default_ttl, "none"));
     line("max connections", config.connections_max.to_string());
@@ -79,6 +65,24 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
     }
     line("slow log", slow_log(config.slow_log));
     line("log", config.log.name().into());
+}
+
+fn describe_items(config: &Config, line: &mut impl FnMut(&str, String)) {
+    let per_core = config.shard().memory_bytes;
+    line("memory", format!("{}, {} per core", Size(config.memory_bytes), mebibytes(per_core)));
+    line("memory max", Size(config.memory_bytes_max.unwrap_or(config.memory_bytes)).to_string());
+    line(
+        "max entries",
+        config.items_max.map_or("as many as fit".into(), |items| items.to_string()),
+    );
+    line("memory locked", if config.lock_memory { "yes" } else { "no" }.into());
+    line("max item size", Size(config.item_bytes_max as u64).to_string());
+    line("eviction", config.eviction.name().into());
+    line("packed", super::thresholds::described(&config.thresholds));
+    line("lfu", lfu(config.lfu));
+    line("databases", config.limits().databases.to_string());
+    let pinned = config.pinned_databases.to_string();
+    line("pinned databases", if pinned.is_empty() { "none".into() } else { pinned });
 }
 
 fn describe_ports(config: &Config, line: &mut impl FnMut(&str, String)) {

@@ -60,7 +60,9 @@ impl History {
         let (key, version, bytes) = self.order.pop_front().expect("they have bytes");
         self.bytes -= bytes;
         let Some(chain) = self.chains.get_mut(key.get()) else { return };
-        chain.pop_front_if(|first| first.version() == version);
+        if chain.front().is_some_and(|first| first.version() == version) {
+            chain.pop_front();
+        }
         if chain.is_empty() {
             self.chains.remove(key.get());
         } else if chain.len() < chain.capacity() / 4 {

@@ -84,7 +84,7 @@ fn new_id(word: &[u8], millis: u64, last: StreamId) -> Result<StreamId, Refusal>
         b"*" => StreamId::new(millis, 0).max(next?),
         [time @ .., b'-', b'*'] if !time.contains(&b'-') => match parse_id(time, 0)? {
             id if id.millis() == last.millis() && next?.millis() == id.millis() => next?,
-            id if id == StreamId(0) => return Err(NOT_GREATER),
+            StreamId(0) => return Err(NOT_GREATER),
             id => id,
         },
         id => parse_id(id, 0)?,

@@ -355,14 +355,13 @@ impl CommandStats {
     /// The commands that have been called or refused. Quiet forms count as the command itself.
     pub fn commands(&self) -> Vec<CommandTotals> {
         let mut found: Vec<CommandTotals> = Vec::new();
-        for protocol in 0..PROTOCOLS.len() {
-            for (code, (&calls, rare)) in self.of_protocol(protocol).enumerate() {
+        for (number, protocol) in PROTOCOLS.into_iter().enumerate() {
+            for (code, (&calls, rare)) in self.of_protocol(number).enumerate() {
                 if calls + rare.rejected == 0 {
                     continue;
                 }
-                let Some(name) = name(protocol, code) else { continue };
+                let Some(name) = name(number, code) else { continue };
                 let mean = rare.sampled_nanos as f64 / rare.sampled_calls.max(1) as f64 / 1000.0;
-                let protocol = PROTOCOLS[protocol];
                 let same =
                     |other: &&mut CommandTotals| other.protocol == protocol && other.name == name;
                 let micros = mean * calls as f64;

@@ -91,11 +91,7 @@ impl Shard {
         let value_bytes_max = (self.item_bytes_max as usize).saturating_sub(request.key.len() + 64);
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
-        let reads_all = matches!(
-            call.function,
-            Function::BitCount | Function::BitPos | Function::Digest | Function::DelIfEq
-        );
-        let read_bytes = if reads_all { value_bytes } else { scratch.answer.len() };
+        let read_bytes = if reads_all(call.function) { value_bytes } else { scratch.answer.len() };
         let new = new_value(call, &scratch);
         let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
         self.work = self.work.wrapping_add(work as u32);
@@ -224,6 +220,11 @@ impl Shard {
         ringlane_types::data::DataWriter(&mut self.scratch.answer).error(fault);
         Response::Data(Data(&self.scratch.answer))
     }
+}
+
+/// Whether it goes through the whole value, however short its answer is.
+fn reads_all(function: Function) -> bool {
+    matches!(function, Function::BitCount | Function::BitPos | Function::Digest | Function::DelIfEq)
 }
 
 /// Whether a function is for keys whatever their values are. SET is, unless it looks at the old one.

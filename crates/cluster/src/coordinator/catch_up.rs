@@ -170,7 +170,9 @@ impl Coordinator {
         }
         if let Next::Rest = next {
             let resting = &mut self.catch_ups.resting;
-            resting.pop_front_if(|(_, until)| *until <= turn.now);
+            if resting.front().is_some_and(|(_, until)| *until <= turn.now) {
+                resting.pop_front();
+            }
             resting.truncate(4 * URGENT_MAX);
             resting.push_back((key.clone(), turn.now.after(REST)));
         }
