@@ -1,7 +1,7 @@
 //! The memory and the time that a script takes.
 //!
-//! Whatever takes time passes a *checkpoint* now and then: instructions by Lua's hook, the compiler and the collector
-//! by the allocator, our libraries by counting their steps. There the clock is read and the fiber paused.
+//! Whatever takes time passes a *checkpoint* now and then: instructions by Lua's hook, the compiler by its reader, the
+//! collector by the allocator, our libraries by counting their steps. There the clock is read and the fiber paused.
 
 #![allow(unsafe_code)]
 
@@ -148,6 +148,11 @@ impl Meter {
         let passed = (self.steps.get() / CHECKPOINT_STEPS) as u32;
         self.steps.set(self.steps.get() % CHECKPOINT_STEPS);
         self.checkpoints.set(self.checkpoints.get().saturating_add(passed));
+        self.pause_if_due();
+    }
+
+    /// Reads the clock, and pauses if the slice is over.
+    pub(super) fn pause_if_due(&self) {
         let now = (self.clock)();
         match self.slice_end.get() {
             None => self.slice_end.set(Some(now + SLICE)),

@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::{mem, ptr};
 
 use mlua_sys as ffi;
@@ -15,6 +15,9 @@ pub(crate) type Native = fn(&mut Lua<'_>) -> Fallible<Slot>;
 
 /// How many calls are searched for the line of an error.
 const LEVELS_MAX: c_int = 8;
+/// Bytes of text that the compiler gets at first, and then between two looks at the clock. They are so few because
+/// for each `or` it goes through all earlier ones of the expression, without allocating.
+const TEXT_PIECE_BYTES: (usize, usize) = (2048, 32);
 
 /// A state of Lua, with nothing on its stack between uses.
 pub(crate) struct OwnedState<'m> {
@@ -95,10 +98,11 @@ impl Lua<'_> {
             return Err(Raised::Value);
         }
         self.grow()?;
+        let mut text = Text { rest: source, is_begun: false };
         // SAFETY: the compiler is protected, and leaves one value. Its reader runs no code that could collect the
         // name, which Lua 5.1 does not anchor.
         self.protected(|thread| unsafe {
-            ffi::luaL_loadbuffer(thread, source.as_ptr().cast(), source.len(), name.as_ptr())
+            ffi::lua_load(thread, read_text, ptr::from_mut(&mut text).cast(), name.as_ptr())
         })
     }
 
@@ -153,6 +157,35 @@ impl Lua<'_> {
             })
         }
     }
+}
+
+/// What the compiler has yet to read.
+struct Text<'t> {
+    rest: &'t [u8],
+    is_begun: bool,
+}
+
+/// Hands the compiler its next piece. The text of a script that is halted ends here.
+///
+/// # Safety
+/// Only Lua calls it, with the [`Text`] of [`Lua::compile`].
+unsafe extern "C-unwind" fn read_text(
+    thread: *mut ffi::lua_State,
+    text: *mut c_void,
+    length: *mut usize,
+) -> *const c_char {
+    // SAFETY: by the contract.
+    let (meter, text, length): (_, &mut Text<'_>, _) =
+        unsafe { (meter::meter_of(thread), &mut *text.cast(), &mut *length) };
+    let is_begun = mem::replace(&mut text.is_begun, true);
+    if is_begun && !text.rest.is_empty() {
+        meter.pause_if_due();
+    }
+    let most = if is_begun { TEXT_PIECE_BYTES.1 } else { TEXT_PIECE_BYTES.0 };
+    *length = if meter.halted().is_some() { 0 } else { text.rest.len().min(most) };
+    let (piece, rest) = text.rest.split_at(*length);
+    text.rest = rest;
+    piece.as_ptr().cast()
 }
 
 /// How a function in Rust has ended. Owns nothing: texts are at the top of the stack.

@@ -123,6 +123,7 @@ fn no_loop_outlasts_the_time_limit() {
         "local s = (' '):rep(1e5) while true do cjson.decode(s .. '1') end",
         "local t = {} for i = 1, 1e4 do t[i] = i end while true do table.sort(t, rawequal) end",
         "load(function() while true do end end)",
+        "loadstring('local a return ' .. ('a or '):rep(1e3) .. (' '):rep(3e5) .. 'a')",
         "local t, s = {}, (' '):rep(1e6) .. 1 for i = 1, 7000 do t[i] = s end return math.max(unpack(t))",
     ];
     answer(&loops.map(|script| (script, "--script-time-limit")));
@@ -133,6 +134,9 @@ fn no_loop_outlasts_the_time_limit() {
 fn nothing_outgrows_the_memory_limit() {
     let hogs = [
         "return ('a'):rep(2^40)",
+        // Unpatched, Lua 5.1.5 ends the process when there is no memory for the arguments of a coroutine.
+        "local t = {} for i = 1, 99 do t[i] = coroutine.create(function() coroutine.yield() end) end
+        local function f(...) for i = 1, 99 do coroutine.resume(t[i], ...) end end f(unpack({}, 1, 7000))",
         "local t, s = {}, (' '):rep(1e6) .. 1 for i = 1, 7000 do t[i] = s end return string.char(unpack(t))",
         "local s = 'a' while true do pcall(function() s = s .. s end) end",
         "local t, s = {}, ('a'):rep(1e5) for i = 1, 99 do t[i] = s end return table.concat(t)",
