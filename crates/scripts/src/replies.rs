@@ -187,15 +187,18 @@ impl AnswerWriter<'_> {
 
     /// The keys of a table, and for a map their values.
     fn pairs(&mut self, lua: &mut Lua<'_>, table: Slot, is_map: bool, depth: usize) -> Fallible {
-        let count = lua.count_pairs(table)?;
+        let mut count = lua.count_pairs(table)?;
         if is_map {
             DataWriter(self.out).map(count)
         } else {
             DataWriter(self.out).set(count)
         }
         lua.for_each(table, |lua, key, value| {
+            count -= 1;
             self.value(lua, key, depth)?;
             if is_map { self.value(lua, value, depth) } else { Ok(()) }
-        })
+        })?;
+        // The collector may have taken pairs out of a weak table meanwhile.
+        (0..count << u8::from(is_map)).try_for_each(|_| lua.append(self.out, b"_\r\n"))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use ringlane_protocol::resp::RespCommand::{self, *};
 use ringlane_types::call::Arguments;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{Data, DataItem, DataWriter};
 
 use crate::{ScriptRun, ScriptSettings, ScriptStep, Scripts};
 
@@ -108,6 +108,26 @@ fn a_script_waits_for_answers_wherever_it_is() {
         local indexed = setmetatable({}, {__index = function(_, key) return redis.call('x', key) end})
         return t[1] .. t[2] .. wrapped() .. indexed.d .. ('e'):gsub('.', indexed)";
     assert_eq!(eval(&mut ScriptRun::new(node()), script), "$5 abcde");
+}
+
+#[test]
+fn an_answer_is_whole_though_a_weak_table_shrinks() {
+    let script = "local weak, deep = setmetatable({}, {__mode = 'v'}), {}
+        for i = 1, 900 do deep = {deep} end
+        collectgarbage()
+        for i = 1, ARGV[1] * 100 do local garbage = {} end
+        weak[1] = deep for i = 2, 50 do weak[i] = {} end
+        return {map = weak}";
+    for garbage in 0..30 {
+        let mut run = ScriptRun::new(node_with(Duration::MAX));
+        begin(&mut run, Eval, &[script.as_bytes(), b"0", garbage.to_string().as_bytes()]);
+        let missing = Data(&finish(&mut run)).fold(1, |missing, item| match item {
+            DataItem::List(count) => missing - 1 + count,
+            DataItem::Map(count) => missing - 1 + 2 * count,
+            _ => missing - 1,
+        });
+        assert_eq!(missing, 0, "with {garbage}");
+    }
 }
 
 #[test]
