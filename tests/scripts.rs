@@ -61,6 +61,11 @@ fn undeclared_keys_are_those_of_the_cores_of_declared_ones() {
     assert_eq!(ask(client, &["EVAL", count, "1", "{tag}", "{tag}"]), ":64");
     assert_eq!(ask(client, &["EVAL", count, "0", "key"]), ":64");
     assert_ne!(ask(client, &["EVAL", count, "1", "{tag}", "key"]), ":64");
+    let moving = "local other = 1 while not redis.pcall('set', other, 1).err do other = other + 1 end
+        return {redis.pcall('rename', other, KEYS[1]), redis.pcall('copy', other, KEYS[1]),
+            redis.pcall('renamenx', KEYS[1], other), redis.pcall('msetnx', other, 1, '{tag}new', 1)}";
+    let told = ask(client, &["EVAL", moving, "1", "{tag}1"]);
+    assert_eq!(told.matches("not named beforehand").count(), 4, "{told}");
     ask(client, &["SELECT", "1"]);
     assert_eq!(ask(client, &["EVAL", count, "1", "any", "key"]), ":64");
 }

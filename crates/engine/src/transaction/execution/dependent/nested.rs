@@ -6,6 +6,7 @@ use super::{Chained, Dependent, form_of};
 use crate::defer::encoded as encoded_request;
 use crate::transaction::OWN;
 use crate::transaction::messages::encoded;
+use crate::transaction::program::UNDECLARED;
 use crate::transaction::transfer::event_of;
 use ringlane_functions::Chain;
 use ringlane_protocol::resp::{RespDecoder, RespForm};
@@ -47,6 +48,7 @@ pub(crate) fn nested_program(
         responses: Vec::new(),
         request: Vec::new(),
         decision: None,
+        is_refused: false,
         told: if is_transfer { Told::As(event_of(form.command)) } else { Told::AsUsual },
         answering: (matches!(chained, Chained::Pop(_)), form),
         answer: Vec::new(),
@@ -66,6 +68,8 @@ struct ChainProgram {
     request: Vec<u8>,
     /// The response that decides the command, and its key.
     decision: Option<(Vec<u8>, Vec<u8>)>,
+    /// It has asked for a key that the script does not have.
+    is_refused: bool,
     told: Told,
     /// Whether it pops, and the form of its answer.
     answering: (bool, RespForm),
@@ -74,6 +78,10 @@ struct ChainProgram {
 
 impl Program for ChainProgram {
     fn next(&mut self, _: &ProgramContext) -> ProgramStep<'_> {
+        // A link would take this for a key that is missing, or for one that is there.
+        if self.is_refused {
+            return ProgramStep::Done(Response::Data(Data(UNDECLARED)));
+        }
         let Some((link, request)) = self.links.front() else {
             let decision =
                 self.decision.as_ref().map(|(response, key)| (response.clone(), &key[..]));
@@ -113,6 +121,7 @@ impl Program for ChainProgram {
     }
 
     fn answered(&mut self, response: &Response<'_>) {
+        self.is_refused = matches!(response, Response::Data(Data(UNDECLARED)));
         self.responses.push(encoded(response));
     }
 }
