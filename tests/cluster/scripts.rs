@@ -44,6 +44,10 @@ fn any_node_runs_scripts_and_all_replicas_hold_their_effects() {
         assert_eq!(say(client, &["MULTI", &set, &call, "EXEC"]), ["+OK".into(), format!("x{tag}")]);
     }
     assert_eq!(run(client, "EVAL", "return 7", "0"), [":7"]);
+    let naming = "local id = math.random(1e9) redis.call('set', KEYS[1] .. id, 'drawn') return id";
+    let ids = [(); 2].map(|()| run(client, "EVAL", naming, "1 {chance}").remove(0));
+    assert_eq!(say(client, &[&format!("GET {{chance}}{}", &ids[0][1..])]), ["drawn"]);
+    assert_ne!(ids[0], ids[1]);
     assert!(say(client, &["EVALSHA none 1 a"])[0].starts_with("-NOSCRIPT"));
     assert!(run(client, "EVAL", "return 1", "2 a b")[0].starts_with("-CROSSSLOT"));
     for rest in ["redis.call('set', 'other', 1)", "while true do end"] {

@@ -87,7 +87,7 @@ pub(crate) struct Exchange {
     /// The generator of `math.random`, once the script has used or seeded it.
     pub(crate) random: Cell<Option<SmallRng>>,
     /// The seed of the next script that gives none.
-    seed: Cell<u64>,
+    pub(crate) seed: Cell<u64>,
 }
 
 impl Exchange {

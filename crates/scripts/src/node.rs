@@ -110,6 +110,11 @@ impl Scripts {
         self.numbers.fetch_add(1, Relaxed)
     }
 
+    /// A seed for `math.random`, far from all others.
+    pub fn next_seed(&self) -> u64 {
+        self.settings.seed.wrapping_add(self.next_number().wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+
     pub(crate) fn long_scripts(&self) -> MutexGuard<'_, Vec<Arc<LongScript>>> {
         self.long.lock().expect(SOUND)
     }

@@ -104,6 +104,8 @@ pub struct ScriptRun {
     long: Option<Arc<LongScript>>,
     /// Why it was interrupted.
     verdict: Option<&'static str>,
+    /// Of `math.random`, if the command has brought one.
+    seed: Option<u64>,
 }
 
 impl ScriptRun {
@@ -127,6 +129,7 @@ impl ScriptRun {
             calls: 0,
             long: None,
             verdict: None,
+            seed: None,
         }
     }
 
@@ -261,6 +264,7 @@ impl ScriptRun {
     fn reset(&mut self, command: RespCommand, version3: bool) {
         assert!(self.is_done(), "one command at a time");
         (self.command, self.version3, self.has_written, self.calls) = (command, version3, false, 0);
+        self.seed = None;
         self.buffer.clear();
     }
 
@@ -403,12 +407,15 @@ impl ScriptRun {
     fn start(&mut self, code: Arc<Code>, task: Task, stage: Stage) -> Result<(), String> {
         if self.fiber.is_none() {
             let settings = &self.node.settings;
-            let exchange = Exchange::new(settings.seed.wrapping_add(self.node.next_number() << 40));
+            let exchange = Exchange::new(self.node.next_seed());
             let meter = Meter::new(settings.memory_bytes, settings.clock, exchange);
             self.fiber = Fiber::new(meter, crate::interpreter::serve);
         }
         let fiber = self.fiber.as_ref().ok_or("OOM the system has no room for an interpreter")?;
         fiber.meter().begin(self.calls == 0);
+        if let Some(seed) = self.seed {
+            fiber.exchange().seed.set(seed);
+        }
         fiber.exchange().job.set(Some(Job { code, task }));
         self.stage = stage;
         Ok(())

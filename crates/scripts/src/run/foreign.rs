@@ -48,15 +48,16 @@ impl Scripts {
 }
 
 impl ScriptRun {
-    /// As [`ScriptRun::begin`], with what [`Scripts::export`] has returned.
+    /// As [`ScriptRun::begin`], with what [`Scripts::export`] has returned. Runs with one `seed` draw the same numbers.
     pub fn begin_foreign(
         &mut self,
         command: RespCommand,
-        text: &[u8],
+        (text, seed): (&[u8], u64),
         arguments: Arguments<'_>,
         version3: bool,
     ) {
         self.reset(command, version3);
+        self.seed = Some(seed);
         self.begin_call(arguments, Some(text)).unwrap_or_else(|error| self.fail(&error));
     }
 

@@ -2,6 +2,7 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bumpalo::Bump;
 
@@ -29,6 +30,8 @@ const WITH_MESSAGES: u8 = b'>';
 const SHORT_BYTES: usize = 256;
 /// Room that is kept between scripts.
 const KEPT_BYTES: usize = 64 << 10;
+/// How often the limits of a script are looked at while its commands take the time.
+const WATCH_PERIOD: Duration = Duration::from_millis(10);
 const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
 
 /// An interpreter, and the command that its script waits for.
@@ -42,6 +45,8 @@ pub(crate) struct Runner {
     /// The form of the answer that is due, and the time of its request.
     form: ReplyForm,
     now: Instant,
+    /// When its limits are looked at next.
+    watch_at: Option<Instant>,
     /// Adds up the answers for several keys, unless one is this error.
     parts: Pipeline,
     failure: Vec<u8>,
@@ -74,6 +79,7 @@ impl Runner {
             position: 0,
             form: ReplyForm::Resp(RespForm::new(RespCommand::Eval, false)),
             now: Instant::default(),
+            watch_at: None,
             parts: Pipeline::default(),
             failure: Vec::new(),
             nested: None,
@@ -96,8 +102,8 @@ impl Runner {
         }
     }
 
-    /// Begins a call, which comes with the `foreign` text of what it runs if that is another node's.
-    pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<&[u8]>) {
+    /// Begins a call, which comes with a `foreign` text and a seed if what it runs is another node's.
+    pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<(&[u8], u64)>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
         self.run.cores = call.cores;
         match foreign {
@@ -117,7 +123,8 @@ impl Runner {
         if self.command.capacity() + self.scratch.allocated_bytes() > KEPT_BYTES {
             (self.command, self.scratch, self.position) = Default::default();
         }
-        (self.messages, self.message_count) = Default::default();
+        // A coordinator may give up on a script that is done before it has taken these.
+        (self.messages, self.message_count, self.denied, self.watch_at) = Default::default();
         self.run.is_done()
     }
 
@@ -128,6 +135,12 @@ impl Runner {
         context: &ProgramContext,
     ) -> ProgramStep<'p> {
         self.now = context.now;
+        if self.now >= *self.watch_at.get_or_insert_with(|| context.now.after(WATCH_PERIOD))
+            && !self.run.is_done()
+        {
+            self.watch_at = None;
+            self.run.watch();
+        }
         if mem::take(&mut self.is_nested_done) {
             self.nested = None;
         }

@@ -3,8 +3,10 @@
 //! That may be on another node, which knows neither the script nor the user. So the step brings all it needs:
 //!
 //! ```text
-//! command  version  default TTL  rights  text  digest or function  NUMKEYS  keys and arguments
+//! command  version  default TTL  rights  seed  text  digest or function  NUMKEYS  keys and arguments
 //! ```
+//!
+//! With the seed each run draws the same numbers, so keys that are named by chance are those that the trial has found.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +45,7 @@ impl ScriptHost {
             version.as_bytes(),
             ttl.as_bytes(),
             rights.as_bytes(),
+            &self.scripts.next_seed().to_le_bytes(),
             &text,
             &name,
         ] {
@@ -70,11 +73,12 @@ impl ScriptHost {
                 Some(User::new(b"", Arc::new(rights)))
             }
         };
+        let seed = u64::from_le_bytes(step.next()?.try_into().ok()?);
         let text = step.next()?;
         let mut runner = self.take(core);
         runner.begin(
             ScriptCall { command, arguments: step, version3, database, user, cores: 0 },
-            Some(text),
+            Some((text, seed)),
         );
         let default_ttl = default_ttl.map(|seconds| Duration::from_secs(seconds.into()));
         Some(Box::new(StepProgram {
