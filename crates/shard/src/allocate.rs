@@ -399,6 +399,7 @@ impl Shard {
             if let ChunkState::Dead(head) | ChunkState::Live(head) =
                 self.view(now).chunk_state(chunk)
             {
+                self.end_readings_of(&head);
                 self.evict(&head, now);
                 // The blocks of a large collection would be freed later.
                 self.free_removed(&mut { u32::MAX });

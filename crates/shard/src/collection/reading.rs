@@ -152,6 +152,12 @@ impl Shard {
         }
     }
 
+    /// Ends those of an item whose memory is needed at once.
+    pub(crate) fn end_readings_of(&mut self, head: &Head) {
+        let chain = head.chain(self.slab.memory());
+        self.collections.readings.all.retain(|reading| reading.frozen.chain != chain);
+    }
+
     /// Ends all of them.
     pub(crate) fn abandon_readings(&mut self) {
         self.end_readings(|_| true);

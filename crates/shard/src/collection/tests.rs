@@ -320,3 +320,17 @@ fn a_push_in_slices_that_finds_no_memory_leaves_nothing() {
     }
     assert!(refused > 100, "{refused}");
 }
+
+#[test]
+fn a_page_can_be_taken_from_a_collection_that_is_being_sent() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    for _ in 0..20 {
+        bench.ask("list", Function::RPush, &[&*"e".repeat(500); 100]);
+    }
+    bench.shard.lend_call(LongCall::in_parts());
+    bench.ask("list", Function::LRange, &["0", "-1"]);
+    assert!(!bench.shard.collections.readings.are_none());
+    assert!(bench.shard.changing(|shard| shard.take_page(bench.now)));
+    assert_eq!(bench.ask("list", Function::ReadOn, &["1"]), "Miss");
+    bench.shard.check_invariants();
+}
