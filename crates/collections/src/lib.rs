@@ -227,7 +227,10 @@ pub fn run(
         None => run.perform(call.function),
     };
     let has_changed = run.has_changed;
-    let outcome = if has_changed || run.answer_fits() { outcome } else { Err(limits::LONG_ANSWER) };
+    // A piece of a copy has at least one element, and a field that expires is named twice in it.
+    let is_piece = || call.function == Function::Dump && !call.arguments.0.is_empty();
+    let is_given = has_changed || run.answer_fits() || is_piece();
+    let outcome = if is_given { outcome } else { Err(limits::LONG_ANSWER) };
     run.end();
     progress.paused_at = (outcome == Err(PAUSED)).then_some(answer.len());
     if progress.is_paused() {

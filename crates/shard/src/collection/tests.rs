@@ -334,3 +334,13 @@ fn a_page_can_be_taken_from_a_collection_that_is_being_sent() {
     assert_eq!(bench.ask("list", Function::ReadOn, &["1"]), "Miss");
     bench.shard.check_invariants();
 }
+
+#[test]
+fn a_piece_of_a_copy_may_be_longer_than_an_answer() {
+    let mut bench = Bench::new(Eviction::Lru, 128 << 20);
+    bench.shard.item_bytes_max = 128 << 10;
+    let field = "f".repeat(120 << 10);
+    assert_eq!(bench.ask("hash", Function::HSet, &[&field, "value"]), ":1");
+    bench.ask("hash", Function::HExpire, &["100", "FIELDS", "1", &field]);
+    assert_eq!(bench.ask("hash", Function::Dump, &["0"]).matches(&field).count(), 2);
+}
