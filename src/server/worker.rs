@@ -582,7 +582,7 @@ impl Worker {
         }
         let is_late = self.core.node.stopping_for() > Duration::from_secs(4);
         // A collection that a long command has changed in part could not be saved.
-        (self.core.connections.count() == 0 || is_late)
+        (self.core.connections.count() == 0 && !self.core.engine.has_locks() || is_late)
             && self.core.engine.unfinished_keys().next().is_none()
     }
 }

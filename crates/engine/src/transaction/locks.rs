@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::request::Request;
 
 /// The locked keys.
 pub(crate) struct Locks {
@@ -12,6 +13,8 @@ pub(crate) struct Locks {
     owner_of_all: Option<ClientRef>,
     /// All keys were given back, and nobody has asked for them since.
     owes_turn: bool,
+    /// Collections that programs change piece by piece: the last [`PARTIAL_MAX`] of each owner.
+    partial: Vec<(ClientRef, KeyHash)>,
 }
 
 impl Locks {
@@ -20,6 +23,7 @@ impl Locks {
             owners: HashMap::with_hasher(secret.table_hasher()),
             owner_of_all: None,
             owes_turn: false,
+            partial: Vec::new(),
         }
     }
 
@@ -55,8 +59,32 @@ impl Locks {
         self.owners.is_empty() && *self.owner_of_all.get_or_insert(owner) == owner
     }
 
+    /// Notes a request of `owner` that is one of several to the same end. If it changes a collection, that is
+    /// [partial](Locks::is_partial) until the owner unlocks.
+    pub(super) fn note_piece(&mut self, request: &Request<'_>, owner: ClientRef) {
+        let changes = request.operation.is_on_collection() && request.operation.may_change();
+        if changes && !self.partial.contains(&(owner, request.hash)) {
+            let mut own = (0..self.partial.len()).rev().filter(|at| self.partial[*at].0 == owner);
+            if let Some(oldest) = own.nth(PARTIAL_MAX - 1) {
+                self.partial.remove(oldest);
+            }
+            self.partial.push((owner, request.hash));
+        }
+    }
+
+    /// Whether the key may have a part of what a program is to make of it.
+    pub(super) fn is_partial(&self, hash: KeyHash) -> bool {
+        self.partial.iter().any(|(_, other)| *other == hash)
+    }
+
+    /// Notes that the only program of this core has ended.
+    pub(super) fn note_all_whole(&mut self) {
+        self.partial.clear();
+    }
+
     /// Unlocks all keys, which one owner has.
     pub(super) fn give_back_all(&mut self) {
+        self.note_all_whole();
         (self.owner_of_all, self.owes_turn) = (None, true);
     }
 
@@ -68,6 +96,7 @@ impl Locks {
 
     /// Unlocks a key of `owner`, unless that has been done.
     pub(super) fn give_back(&mut self, hash: KeyHash, owner: ClientRef) {
+        self.partial.retain(|(other, _)| *other != owner);
         let was = self.owners.remove(&hash);
         assert!(was.is_none_or(|other| other == owner), "a lock is given back by its owner");
         if self.owners.is_empty() {
@@ -76,5 +105,7 @@ impl Locks {
     }
 }
 
+/// Collections that one command fills at a time: its target, and the key in which its result waits.
+const PARTIAL_MAX: usize = 2;
 /// Locks for which room is kept.
 const KEPT: usize = 4096;

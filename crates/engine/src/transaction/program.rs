@@ -407,6 +407,9 @@ impl Engine {
         self.shard.sign_changes(noted, client.number());
         self.shard.tell_changes(noted, told);
         *unfinished = self.shard.take_unfinished_call();
+        if told != Told::AsUsual || unfinished.is_some() {
+            self.transactions.locks.note_piece(&request, *client);
+        }
         if unfinished.is_some() {
             return Err(Pause::Turn);
         }

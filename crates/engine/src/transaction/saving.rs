@@ -17,18 +17,20 @@ impl Engine {
             self.transactions.saved_until = Some(self.current_until(now));
         }
         let changing: Vec<_> = self.unfinished_keys().collect();
-        self.shard.save_slice(out, now, |hash| match changing.contains(&hash) {
+        let is_changing =
+            |hash| changing.contains(&hash) || self.transactions.locks.is_partial(hash);
+        self.shard.save_slice(out, now, |hash| match is_changing(hash) {
             false => CollectionState::Whole,
             true if has_stopped => CollectionState::Torn,
             true => CollectionState::Changing,
         })
     }
 
-    /// The collections that a long command has done a part of its work on.
+    /// The collections that a long command has done a part of its work on. Those of programs are known to the locks.
     pub fn unfinished_keys(&self) -> impl Iterator<Item = KeyHash> {
         let transactions = &self.transactions;
         let here = transactions.performing.iter().chain(&transactions.locking);
-        here.filter(|it| it.unfinished.is_some()).map(|it| {
+        here.filter(|it| it.unfinished.is_some() && !it.is_in_program()).map(|it| {
             let (message, _) = it.parts[it.due].requests.at(it.position).expect("it has begun");
             decoded(message, &transactions.databases).hash
         })

@@ -171,6 +171,12 @@ impl Transaction {
         self.script.as_ref().is_some_and(|script| script.is_exclusive)
     }
 
+    /// Whether one of its programs is due.
+    pub(super) fn is_in_program(&self) -> bool {
+        let due = self.script.as_ref().and_then(|script| script.legs.get(script.due.0));
+        matches!(due, Some(Leg::Program(_)))
+    }
+
     /// How many flushes it has made among other commands.
     pub fn flushes(&self) -> usize {
         let scripts = self.script.iter().filter(|_| self.verdict == Verdict::Performed);

@@ -1,6 +1,10 @@
 //! Commands on several collections, whose keys are on different cores, beside each other.
 
-use super::{Node, Value, performed, transaction};
+use std::collections::BTreeMap;
+
+use ringlane_snapshot::{SavedRecords, saved_elements};
+
+use super::{CORES, NOW, Node, Value, performed, transaction};
 
 const ELEMENTS: i64 = 12;
 
@@ -96,4 +100,37 @@ fn there_is_room_for_what_a_later_command_reads_of_a_result() {
     };
     node.add(client(1, move |_| transaction(&commands.map(String::from)), check));
     node.run();
+}
+
+/// The keys and the numbers of their elements that the cores would save if they stopped now.
+fn saved(node: &mut Node) -> BTreeMap<String, usize> {
+    let (mut records, mut counts) = (Vec::new(), BTreeMap::new());
+    for engine in &mut node.engines {
+        engine.shard.begin_save();
+        while engine.save_slice(&mut records, NOW, true) {}
+        engine.end_save();
+    }
+    for record in SavedRecords::new(&records).flatten().filter(|record| record.item.is_some()) {
+        let key = record.key.bytes.escape_ascii().to_string();
+        *counts.entry(key).or_default() += saved_elements(record.content).count();
+    }
+    counts
+}
+
+#[test]
+fn a_snapshot_has_no_part_of_what_a_command_stores_or_takes() {
+    for command in ["SORT list BY nosort STORE list", "LMPOP 2 none list LEFT COUNT 1200"] {
+        let mut node = prepared(0, |_| format!("RPUSH list{}", " element".repeat(100)));
+        node.add(client(1, move |_| vec![command.into()], drop));
+        let last = node.clients.len() - 1;
+        while !node.clients[last].is_done {
+            node.feed(last);
+            (0..node.lanes.len()).for_each(|lane| node.deliver(lane));
+            (0..CORES).for_each(|core| node.advance(core));
+            for (key, count) in saved(&mut node) {
+                assert_eq!((&*key, count), ("list", 1200), "{command}");
+            }
+        }
+        assert_eq!(saved(&mut node).len(), usize::from(command.starts_with("SORT")));
+    }
 }

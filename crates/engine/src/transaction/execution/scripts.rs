@@ -18,6 +18,7 @@ use crate::defer::{encoded, write_answer};
 use crate::transaction::program::UNDECLARED;
 use crate::transaction::{OWN, Phase, Transaction};
 use crate::{BoundedOutput, Engine, Outbox, Session, Upcoming, quantum};
+use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
 use ringlane_protocol::{Context, Reply, ReplyForm, Step};
@@ -274,8 +275,8 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Result<(), Pending> {
         let room = super::answer_bytes_max(context);
-        let (program_context, client) =
-            (self.program_context(context.now, room, room), outbox.asker(0).number());
+        let (program_context, owner) =
+            (self.program_context(context.now, room, room), outbox.asker(0));
         let (mut spent, mut request) =
             (0u32, std::mem::take(&mut self.transactions.script_message));
         let outcome = loop {
@@ -286,16 +287,18 @@ impl Engine {
                 ProgramStep::Worked(requests) => requests,
                 ProgramStep::NeedsRoom(_) => unreachable!("a script does not begin anew"),
                 ProgramStep::Done(response) => {
+                    self.transactions.locks.note_all_whole();
                     self.answer_script(session, (form, &response), context, out, outbox);
                     break Ok(());
                 }
                 ProgramStep::Ask(ask) => {
                     // The request borrows from the runner, so the response waits here.
                     let (told, noted) = (ask.told, self.shard.changes_noted());
-                    let Some(requests) = self.perform_at_once(ask, context, &mut request) else {
+                    let asked = (ask, owner);
+                    let Some(requests) = self.perform_at_once(asked, context, &mut request) else {
                         break Err(Some((std::mem::take(&mut request), told)));
                     };
-                    self.shard.sign_changes(noted, client);
+                    self.shard.sign_changes(noted, owner.number());
                     self.shard.tell_changes(noted, told);
                     runner.answered(host, &codec::decode_response(&request).expect(OWN));
                     requests
@@ -314,11 +317,11 @@ impl Engine {
     /// `message` is the request.
     fn perform_at_once(
         &mut self,
-        ask: Ask<'_>,
+        (ask, owner): (Ask<'_>, ClientRef),
         context: &Context<'_>,
         message: &mut Vec<u8>,
     ) -> Option<u32> {
-        let Ask { key, database, mut operation, .. } = ask;
+        let Ask { key, database, mut operation, told } = ask;
         if let Some(ttl) = self.config.default_ttl {
             limit_deadline(&mut operation, Deadline::at(context.now.after(ttl)));
         }
@@ -336,6 +339,9 @@ impl Engine {
             self.perform_alone(&request, context.now, keep);
         } else {
             keep(&Response::Data(Data(UNDECLARED)));
+        }
+        if told != Told::AsUsual {
+            self.transactions.locks.note_piece(&request, owner);
         }
         if needs_slices {
             *message = encoded(&asked);
