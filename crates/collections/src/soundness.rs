@@ -5,6 +5,7 @@ use ringlane_types::{PackedForm, ValueType};
 use crate::even::Even;
 use crate::layout::{COUNT_BYTES, PACKED_BYTES_MAX};
 use crate::layout::{DEADLINE_BYTES, Layout, SCORE_BYTES, is_timed, listed_before, string, text};
+use crate::layout::{compare, member, score};
 use crate::sequence::are_integers;
 use crate::{Collection, layout_of};
 
@@ -12,7 +13,8 @@ use crate::{Collection, layout_of};
 const LENGTH_BYTES_MAX: usize = 5;
 
 impl Collection {
-    /// Whether `packed` is made of whole elements of this type, as many as it says and at least one.
+    /// Whether `packed` is made of whole elements of this type, as many as it says and at least one. Where
+    /// elements will be listed in two ways, both must be able to agree: no name is there twice, and scores are in order.
     pub fn is_sound(value_type: ValueType, packed: &[u8]) -> bool {
         if value_type == ValueType::String || packed.len() <= COUNT_BYTES {
             return false;
@@ -30,7 +32,18 @@ impl Collection {
             _ if packed.len() > PACKED_BYTES_MAX => return false,
             _ => {}
         }
+        let (mut names, mut last) = (Vec::new(), None);
         while let Some(bytes) = checked_element(layout, rest) {
+            if layout == Layout::Ranked {
+                let ranked = (score(rest), member(rest));
+                if ranked.0.is_nan() || last.is_some_and(|last| compare(last, ranked).is_ge()) {
+                    return false;
+                }
+                last = Some(ranked);
+                names.push(ranked.1);
+            } else if form == PackedForm::Timed {
+                names.push(text(rest));
+            }
             // A value with a deadline needs room for that, and the form that says so.
             let value = (layout == Layout::Field).then(|| &rest[string(rest).1..]);
             if value.is_some_and(|it| {
@@ -40,7 +53,8 @@ impl Collection {
             }
             (rest, count) = (&rest[bytes..], count + 1);
         }
-        rest.is_empty() && count == told
+        names.sort_unstable();
+        rest.is_empty() && count == told && names.is_sorted_by(|one, next| one < next)
     }
 }
 
