@@ -237,6 +237,10 @@ impl ReplicaStore for SimStore {
         self.with(|store| store.add_effect(call, amendment))
     }
 
+    fn has_begun_anew(&self) -> bool {
+        matches!(&self.kind, Kind::Shard(shard) if shard.has_begun_anew())
+    }
+
     fn checkpoint(&mut self, key: Key<'_>, now: Instant) {
         self.with(|store| store.checkpoint(key, now));
     }

@@ -140,6 +140,11 @@ pub trait ReplicaStore {
         false
     }
 
+    /// Whether that call has found no collection, whatever a read has shown before it.
+    fn has_begun_anew(&self) -> bool {
+        false
+    }
+
     /// Remembers the large collection of `key` until [`ReplicaStore::end_checkpoints`], in the same turn.
     fn checkpoint(&mut self, _key: Key<'_>, _now: Instant) {}
 

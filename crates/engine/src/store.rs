@@ -225,6 +225,10 @@ impl ReplicaStore for ShardStore<'_> {
         true
     }
 
+    fn has_begun_anew(&self) -> bool {
+        self.shard.has_begun_anew()
+    }
+
     fn checkpoint(&mut self, key: Key<'_>, now: Instant) {
         self.shard.checkpoint((key.bytes, self.hash(key)), now);
     }

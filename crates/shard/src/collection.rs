@@ -140,6 +140,8 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
+        // It may be refused before it runs.
+        self.collections.replication.note_call(false, false);
         let is_lent = self.collections.lent.is_some();
         let mut long = self.collections.lent.take().unwrap_or_default();
         if long.has_changed {
@@ -183,7 +185,7 @@ impl Shard {
             return Response::OutOfMemory;
         }
         long.end_slice(has_elements, has_changed, &mut self.scratch.answer);
-        self.collections.replication.has_changed = long.has_changed;
+        self.collections.replication.note_call(long.has_changed, long.before.is_none());
         // What the journal waits for during a read is the outcome of an earlier write.
         if self.journal.is_some() && !reads {
             self.journal_slice(request, call, &long);

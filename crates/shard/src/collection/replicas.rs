@@ -29,12 +29,20 @@ pub(crate) struct Replication {
     /// Until when fields that have expired are not swept.
     pub(super) spares_fields_until: Instant,
     /// Whether the last command has changed its collection.
-    pub(super) has_changed: bool,
+    has_changed: bool,
+    /// Whether it has found none.
+    has_begun_anew: bool,
     /// While the log is replayed: the versions that it has given to collections.
     pub(crate) replayed: HashMap<KeyHash, u64>,
 }
 
 impl Replication {
+    /// Notes what the last command has done.
+    #[inline]
+    pub(super) fn note_call(&mut self, has_changed: bool, has_begun_anew: bool) {
+        (self.has_changed, self.has_begun_anew) = (has_changed, has_begun_anew);
+    }
+
     /// Whether anybody has to hear of a block before it changes.
     #[inline]
     pub(super) fn watches_blocks(&self) -> bool {
@@ -71,6 +79,12 @@ impl Shard {
         let call =
             Self::repeatable(call, &self.scratch.answer, &self.collections.expiry.timed_call);
         call.map_or(CollectionEffect::Unrepeatable, CollectionEffect::Repeatable)
+    }
+
+    /// Whether that command has found no collection. There may have been one just before: evicted to make room for
+    /// the command, or a hash whose fields have all expired.
+    pub fn has_begun_anew(&self) -> bool {
+        self.collections.replication.has_begun_anew
     }
 
     /// Like [`Shard::put_record`] for a collection whose packed form is the value of `live`. One that is not

@@ -166,3 +166,43 @@ fn a_packed_form_that_is_cut_short_is_not_stored() {
         }
     }
 }
+
+#[test]
+fn a_command_that_is_refused_for_its_count_has_no_effect_whatever_came_before() {
+    let (mut bench, mut list, mut amendment) = (bench(1), Vec::new(), Vec::new());
+    bench.add(nth(1), Function::RPush, 0..1000);
+    Arguments::push(&mut list, b"-1");
+    let call = Call::new(Function::SPop, Arguments(&list));
+    assert!(matches!(bench.run("k", nth(1), Operation::Call(call)), Response::Data(_)));
+    assert!(bench.store().add_effect(&call, &mut amendment) && amendment.is_empty());
+}
+
+#[test]
+fn a_write_to_a_hash_whose_fields_have_all_expired_begins_anew() {
+    let mut bench = bench(1);
+    bench.add(nth(1), Function::HSet, 0..2);
+    bench.call(nth(2), Function::HExpire, &["1", "FIELDS", "1", "0.5"]);
+    assert!(!bench.store().has_begun_anew());
+    bench.now = START.after(seconds(2));
+    assert!(bench.read("k").unwrap().get().is_collection());
+    bench.add(nth(3), Function::HSet, 0..1000);
+    assert!(bench.store().has_begun_anew());
+}
+
+#[test]
+fn a_packed_sorted_set_that_contradicts_itself_is_not_stored() {
+    let mut source = bench(1);
+    source.call(nth(1), Function::ZAdd, &["1", "a", "2", "b"]);
+    let record = source.read("k").unwrap();
+    let Content::Live(live) = record.get().content else { unreachable!() };
+    for (score, name, is_sound) in
+        [(3.0, b'c', true), (3.0, b'a', false), (0.0, b'b', false), (f64::NAN, b'b', false)]
+    {
+        let mut packed = live.value.to_vec();
+        packed.truncate(packed.len() - 10);
+        packed.extend(f64::to_le_bytes(score).into_iter().chain([1, name]));
+        let content = Content::Live(Live { value: Value::Whole(&packed), ..live });
+        let merged = bench(2).merge("k", &Record { content, ..record.get() });
+        assert_eq!(merged == Merged::Stored, is_sound, "{score} {name}");
+    }
+}
