@@ -108,7 +108,7 @@ fn items_of_redis_and_valkey_move_in_from_their_file_and_from_the_running_server
         assert_eq!(redis(&mut client, "SAVE"), "+OK");
         let file = directory.join("dump.rdb");
         for source in [["--rdb", text(&file)], ["--peer", &peer.address]] {
-            let tally = "13 stored, 1 left out (there is no type stream)\n";
+            let tally = "13 stored, 1 left out (the type stream is not transferred)\n";
             assert!(import(&directory, &source).contains(tally), "{program} {source:?}");
             assert_every_type(&start(&directory, &["--snapshot-strict"]));
             let server = plain_node();

@@ -51,7 +51,7 @@ impl Filter for &Types {
             HASH_METADATA_PRE_GA..=HASH_LIST_PACK_EX => EXPIRING_FIELDS,
             MODULE | MODULE_2 => "there are no modules",
             _ if matches!(Type::from_encoding(encoding), Ok(Type::Stream)) => {
-                "there is no type stream"
+                "the type stream is not transferred"
             }
             _ => return true,
         };
