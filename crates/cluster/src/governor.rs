@@ -349,7 +349,7 @@ impl Governor {
         }
         self.send_status(effects);
         self.announce_rebalanced(effects);
-        self.announce_all_settled(effects);
+        self.announce_sweep(now, effects);
     }
 
     fn own_entry(&self) -> RosterMember {

@@ -41,8 +41,8 @@ pub enum GovernorNotice {
     /// Every live member holds all data assigned to it up to the roster of this epoch: data of
     /// other nodes may be dropped.
     Rebalanced(u64),
-    /// Besides, no member that has ranges is dead, so no node has a reason to keep what it has given away.
-    AllSettled(u64),
+    /// All members have had the time to drop that, since none that has ranges was dead.
+    Swept(u64),
     /// In this time all members were alive, and every write that ended has reached all of its replicas.
     Replicated(Replicated),
     /// Others have taken this node's place and have all that it holds, which may have been deleted since: it is to

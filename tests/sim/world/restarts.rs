@@ -120,6 +120,10 @@ impl World {
     pub fn return_with_deleted_keys(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
         let quorums = if seed % 8 < 4 { (3, 2, 2) } else { (1, 1, 1) };
         let mut world = Self::with_copies(seed, keeping(seed, quorums, sabotage))?;
+        if seed % 4 == 1 {
+            // Tombstones are held for a while after the founding, as after any change of the roster.
+            world.pass(Duration::from_secs(150))?;
+        }
         world.stop(0, false)?;
         world.pass(Duration::from_secs(8))?;
         // Ranges move.

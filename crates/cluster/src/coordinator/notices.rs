@@ -27,11 +27,13 @@ impl Coordinator {
             GovernorNotice::Liveness { node, boot, alive } => {
                 self.liveness(node, boot, alive, turn)
             }
-            GovernorNotice::Rebalanced(epoch) | GovernorNotice::AllSettled(epoch) => {
+            GovernorNotice::Swept(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
-                    if matches!(notice, GovernorNotice::AllSettled(_)) {
-                        turn.store.hold_tombstones(None);
-                    }
+                    turn.store.hold_tombstones(None);
+                }
+            }
+            GovernorNotice::Rebalanced(epoch) => {
+                if self.view().is_some_and(|view| view.epoch() == epoch) {
                     let Duties { transfers, mut shared, .. } = self.duties();
                     transfers.begin_sweep(&mut shared);
                 }

@@ -1,12 +1,26 @@
 //! How far the members have copied the ranges that the roster assigns to them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::{Governor, GovernorEffect};
 use crate::governor_notice::GovernorNotice;
 use crate::identity::NodeKey;
 use crate::roster::{Roster, RosterMember};
 use ringlane_types::time::Instant;
+
+/// What a core is given to go through its records, and drop those of ranges that it has given away.
+const SWEEP_TIME: Duration = Duration::from_secs(120);
+
+/// How far the members are with that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sweep {
+    /// Some may keep such records: a member is dead, or has not copied its ranges.
+    Waiting,
+    /// All have begun at this time, under the roster of this epoch.
+    Begun(u64, Instant),
+    Over(u64),
+}
 
 /// What one node reports of itself.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,27 +42,35 @@ pub(super) struct Rebalancing {
     others: BTreeMap<NodeKey, Status>,
     /// The latest epoch announced to the cores as complete.
     announced: u64,
-    /// The latest one announced as complete with all members alive.
-    all_settled: u64,
+    sweep: Sweep,
     /// The first epoch in whose roster this node has seen itself.
     joined: Option<u64>,
 }
 
 impl Governor {
-    /// Tells the cores, once for each roster, when nobody is waited for any more. Called every round.
-    pub(super) fn announce_all_settled(&mut self, effects: &mut Vec<GovernorEffect>) {
+    /// Has the cores sweep once more when nobody is waited for any more, and tells them when all have had the time for
+    /// it. Called every round.
+    pub(super) fn announce_sweep(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
         let Some(roster) = self.roster() else { return };
-        let epoch = roster.epoch;
-        if self.rebalancing.all_settled >= epoch || !self.rebalancing.has_announced(epoch) {
+        let (epoch, sweep) = (roster.epoch, self.rebalancing.sweep);
+        if sweep == Sweep::Over(epoch) || !self.rebalancing.has_announced(epoch) {
             return;
         }
         let is_present = |member: &RosterMember| {
             member.key == self.identity().key || member.is_replaced() || self.is_boot_alive(member)
         };
-        if roster.members().iter().all(is_present) && self.is_rebalanced() {
-            self.rebalancing.all_settled = epoch;
-            effects.push(GovernorEffect::Notice(GovernorNotice::AllSettled(epoch)));
-        }
+        let (next, notice) = match sweep {
+            _ if !roster.members().iter().all(is_present) || !self.is_rebalanced() => {
+                (Sweep::Waiting, None)
+            }
+            Sweep::Begun(of, at) if of == epoch && now.since(at) < SWEEP_TIME => return,
+            Sweep::Begun(of, _) if of == epoch => {
+                (Sweep::Over(epoch), Some(GovernorNotice::Swept(epoch)))
+            }
+            _ => (Sweep::Begun(epoch, now), Some(GovernorNotice::Rebalanced(epoch))),
+        };
+        self.rebalancing.sweep = next;
+        effects.extend(notice.map(GovernorEffect::Notice));
     }
 }
 
@@ -57,7 +79,7 @@ impl Rebalancing {
     pub(super) fn new(core_count: usize) -> Self {
         assert!(core_count > 0, "a node has a core");
         let (cores, others) = (vec![0; core_count], BTreeMap::new());
-        Self { cores, others, announced: 0, all_settled: 0, joined: None }
+        Self { cores, others, announced: 0, sweep: Sweep::Waiting, joined: None }
     }
 
     /// This node is in the roster of `epoch`.
