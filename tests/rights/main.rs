@@ -148,10 +148,21 @@ fn check_redis(scene: &Scene) {
             continue;
         }
         let last = if keys.last < 0 { words.len() as i8 + keys.last } else { keys.last };
-        for place in (keys.first..=last).step_by(keys.step as usize) {
+        let fixed = (keys.first..=last).step_by(keys.step.max(1) as usize).filter(|at| *at > 0);
+        let counted = (keys.counted > 0).then_some(keys.counted + 1);
+        if let Some(place) = counted {
+            words.resize(words.len().max(place as usize + 1), "own");
+            words[keys.counted as usize] = "1";
+        }
+        if name == "XREAD" {
+            (words[1], words[3]) = ("STREAMS", "0");
+        }
+        for place in fixed.chain(counted) {
             for (user, key, is_refused) in cases(&spec.command) {
                 let mut words = words.clone();
                 words[place as usize] = key;
+                let is_source = name == "SORT" || name.ends_with("STORE") && place > 1;
+                let is_refused = is_refused && !(is_source && key == "read");
                 let told = scene.redis(user, &words.join(" "));
                 assert_eq!(told == "-NOPERM", is_refused, "{user}, {words:?}: {told}");
             }
