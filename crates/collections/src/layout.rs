@@ -31,7 +31,7 @@ const TIMED: u8 = 1;
 pub(crate) const DEADLINE_BYTES: usize = 6;
 /// Longest packed form.
 pub(crate) const PACKED_BYTES_MAX: usize = 2000;
-/// The number of elements and their [`PackedForm`], before them.
+/// The number of elements and their packed form, before them.
 pub(crate) const COUNT_BYTES: usize = 2;
 /// Bytes of a score.
 pub(crate) const SCORE_BYTES: usize = 8;
