@@ -1,23 +1,9 @@
 //! The settings of the log of writes.
 
-use std::str::FromStr;
-
-use ringlane::config::{Fsync, JournalConfig};
+use ringlane::config::JournalConfig;
 
 use super::CliError;
 use super::settings::{Settings, take_given};
-
-/// When the log is synced, by name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FsyncName(pub Fsync);
-
-impl FromStr for FsyncName {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let named = Fsync::ALL.into_iter().find(|fsync| fsync.name() == text);
-        named.map(Self).ok_or_else(|| "is not a time to sync: use always, everysec or no".into())
-    }
-}
 
 /// The settings of the log, if there is one.
 pub(super) fn resolve(settings: &Settings) -> Result<Option<JournalConfig>, CliError> {

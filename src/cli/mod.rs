@@ -15,6 +15,7 @@ use ringlane::server::host::HostFacts;
 
 mod asking;
 mod cluster;
+mod declaration;
 mod dialling;
 mod file;
 mod inquire;

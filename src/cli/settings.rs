@@ -2,53 +2,22 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
 use ringlane::config::node_address::NodeAddress;
 use serde::Deserialize;
 
+use super::declaration::{flags, settings};
 use super::key_file::KeyFile;
 use super::users_file::{OnlyPassword, UsersFile};
 use super::values::{
     ClientAuthMode, CompressionName, CpuList, DatabaseList, Delimiter, EventLetters, EvictionName,
-    ItemSize, ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros, NodeId, OnOrOff,
-    Port, PositiveNumber, RingHashName, Seconds, SocketAddress, TlsVersionList, UnitDuration,
-    UnixMode, UserFieldName, list, text,
+    FsyncName, ItemSize, ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros,
+    NodeId, OnOrOff, Port, PositiveNumber, RingHashName, Seconds, SocketAddress, TlsVersionList,
+    UnitDuration, UnixMode, UserFieldName, list, text,
 };
-
-/// Declares [`Settings`], so that a setting is named once.
-macro_rules! settings {
-    ($(#[$attribute:meta])* pub struct $settings:ident {
-        $($(#[$about:meta])* pub $field:ident: Option<$type:ty>,)*
-    }) => {
-        $(#[$attribute])*
-        pub struct $settings {
-            $($(#[$about])* pub $field: Option<$type>,)*
-            /// Log more: -v for debug, -vv for trace
-            #[arg(short = 'v', long, action = clap::ArgAction::Count, help_heading = LOG)]
-            pub verbose: u8,
-        }
-
-        impl $settings {
-            /// These settings, completed from `other` where they are silent.
-            pub fn or(self, other: $settings) -> $settings {
-                $settings {
-                    $($field: self.$field.or(other.$field),)*
-                    verbose: if self.verbose > 0 { self.verbose } else { other.verbose },
-                }
-            }
-
-            /// The keys of the settings that differ in `other`.
-            pub fn differences(&self, other: &$settings) -> Vec<String> {
-                let all = [$((stringify!($field), self.$field == other.$field),)*];
-                all.iter().filter(|(_, same)| !same).map(|(name, _)| name.replace('_', "-")).collect()
-            }
-        }
-    };
-}
 
 settings! {
 /// The settings from one source; `None` where it is silent.
-#[derive(Args, Clone, Debug, Default, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Settings {
     /// Comma-separated addresses to listen on, each with or without a port [default: 127.0.0.1]
@@ -357,7 +326,7 @@ pub struct Settings {
     /// When that log is synced: always (before each answer), everysec or no [default: everysec]
     #[arg(long, value_name = "WHEN", help_heading = SNAPSHOTS)]
     #[serde(deserialize_with = "text")]
-    pub fsync: Option<super::journal::FsyncName>,
+    pub fsync: Option<FsyncName>,
     /// Take a snapshot when that log has grown by this, and by the last one's size [default: 64MiB]
     #[arg(long, value_name = "SIZE", help_heading = SNAPSHOTS)]
     #[serde(deserialize_with = "text")]

@@ -16,7 +16,7 @@ pub use ringlane::config::values::{
     EvictionName, LogName, MemorySize, Micros, OnOrOff, PositiveNumber, Seconds, UnitDuration,
     complaint, printable,
 };
-use ringlane::config::{CORES_MAX, LogFormat};
+use ringlane::config::{CORES_MAX, Fsync, LogFormat};
 use ringlane_ring::RingHash;
 use ringlane_snapshot::SnapshotCompression;
 use ringlane_types::key::{Database, Databases};
@@ -298,6 +298,18 @@ impl FromStr for CompressionName {
         let all = [SnapshotCompression::None, SnapshotCompression::Lz4];
         let named = all.into_iter().find(|compression| compression.name() == text);
         named.map(Self).ok_or_else(|| "is not a compression: use none or lz4".into())
+    }
+}
+
+/// When the log is synced, by name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FsyncName(pub Fsync);
+
+impl FromStr for FsyncName {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let named = Fsync::ALL.into_iter().find(|fsync| fsync.name() == text);
+        named.map(Self).ok_or_else(|| "is not a time to sync: use always, everysec or no".into())
     }
 }
 
