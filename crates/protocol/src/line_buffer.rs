@@ -18,8 +18,13 @@ impl<const BYTES: usize> LineBuffer<BYTES> {
     }
 
     #[inline]
-    pub(crate) fn number(&mut self, number: impl itoa::Integer) {
-        self.push(itoa::Buffer::new().format(number).as_bytes());
+    pub(crate) fn number(&mut self, number: impl itoa::Integer + TryInto<u8>) {
+        // A copy of a known length needs no call.
+        match number.try_into() {
+            Ok(small @ ..10) => self.push(&[b'0' + small]),
+            Ok(small @ ..100) => self.push(&[b'0' + small / 10, b'0' + small % 10]),
+            _ => self.push(itoa::Buffer::new().format(number).as_bytes()),
+        }
     }
 
     #[inline]

@@ -473,8 +473,20 @@ impl<'b> Iterator for Arguments<'b> {
 
 /// The length that `$LENGTH\r\n` at the beginning of `bytes` announces, and where its bytes begin.
 /// `None` if there is no such line, or not all of it.
-#[inline]
+#[inline(always)]
 pub fn bulk_length(bytes: &[u8]) -> Option<(usize, usize)> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    match *bytes {
+        [b'$', ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((digit(ones), 4)),
+        [b'$', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some((10 * digit(tens) + digit(ones), 5))
+        }
+        _ => any_bulk_length(bytes),
+    }
+}
+
+#[inline(never)]
+fn any_bulk_length(bytes: &[u8]) -> Option<(usize, usize)> {
     /// Longer than any value.
     const DIGITS_MAX: usize = 10;
     let digits = bytes.strip_prefix(b"$")?;
@@ -516,6 +528,11 @@ mod tests {
     use super::*;
 
     proptest::proptest! {
+        #[test]
+        fn short_lengths_are_read_like_any(line in "[$]?[/0-9:]{0,3}\r?\n?x?") {
+            assert_eq!(bulk_length(line.as_bytes()), any_bulk_length(line.as_bytes()));
+        }
+
         #[test]
         fn a_text_is_a_number_if_that_is_how_the_number_is_written(text in proptest::collection::vec(proptest::sample::select(&b"-+00123456789999"[..]), 0..22)) {
             let text = String::from_utf8(text).unwrap();

@@ -93,7 +93,11 @@ impl DataWriter<'_> {
 
     /// A whole number.
     pub fn integer(&mut self, number: i64) {
-        self.line(b':', itoa::Buffer::new().format(number).as_bytes());
+        match number {
+            // Most say yes or no.
+            0..10 => self.0.extend_from_slice(&[b':', b'0' + number as u8, b'\r', b'\n']),
+            _ => self.line(b':', itoa::Buffer::new().format(number).as_bytes()),
+        }
     }
 
     /// Any number, as text.

@@ -197,7 +197,9 @@ pub fn popped(key: &[u8], data: Data<'_>) -> Option<Vec<u8>> {
 
 /// Writes an answer of any type.
 pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
-    if form.version3 {
+    let is_same_in_both = matches!(data.0, [b':' | b'$' | b'+' | b'-', ..]);
+    debug_assert!(!is_same_in_both || data.count() <= 1, "an answer is one item");
+    if form.version3 || is_same_in_both {
         return out.bytes(data.0);
     }
     let mut rest = *data;

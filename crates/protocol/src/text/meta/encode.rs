@@ -239,7 +239,7 @@ fn code_and_key(code: &[u8], reply: &Reply<'_>, binary_key: bool, out: &mut impl
     out.bytes(line.as_bytes());
 }
 
-fn tagged(line: &mut AnswerLine, tag: &[u8], number: impl itoa::Integer) {
+fn tagged(line: &mut AnswerLine, tag: &[u8], number: impl itoa::Integer + TryInto<u8>) {
     line.push(tag);
     line.number(number);
 }
