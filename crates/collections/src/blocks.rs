@@ -120,6 +120,25 @@ impl Blocks {
         Place { group, at: blocks.saturating_sub(1) }
     }
 
+    /// The last of the blocks whose order is at most `hash`. Their orders are spread evenly, so it is guessed to
+    /// within a few blocks: one cache line, where a binary search reads five.
+    pub(crate) fn last_up_to(&self, hash: u64) -> Place {
+        let groups = self.groups.partition_point(|group| group.blocks[0].order <= hash);
+        let group = groups.saturating_sub(1);
+        let blocks = &self.groups[group].blocks;
+        let (last, low) = (blocks.len() - 1, blocks[0].order);
+        let span = blocks[last].order.saturating_sub(low).max(1);
+        let mut at =
+            last.min((hash.saturating_sub(low).saturating_mul(last as u64) / span) as usize);
+        while at < last && blocks[at + 1].order <= hash {
+            at += 1;
+        }
+        while at > 0 && blocks[at].order > hash {
+            at -= 1;
+        }
+        Place { group, at }
+    }
+
     /// Changes what a block holds.
     pub(crate) fn update(&mut self, place: Place, change: impl FnOnce(&mut Block)) {
         let Group { blocks, count } = &mut self.groups[place.group];

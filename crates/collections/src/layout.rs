@@ -43,7 +43,7 @@ impl Layout {
     }
 
     /// Length of the element with which `bytes` begin.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn element_bytes(self, bytes: &[u8]) -> usize {
         match self {
             Self::Listed => {
@@ -58,6 +58,20 @@ impl Layout {
             Self::Ranked => SCORE_BYTES + string(&bytes[SCORE_BYTES..]).1,
             Self::Scored => string(bytes).1 + SCORE_BYTES,
             Self::Integer(width) => width.into(),
+        }
+    }
+
+    /// Length of the first `count` elements of `bytes`.
+    pub(crate) fn skip(self, bytes: &[u8], count: usize) -> usize {
+        #[inline(always)]
+        fn skip(layout: Layout, bytes: &[u8], count: usize) -> usize {
+            (0..count).fold(0, |at, _| at + layout.element_bytes(&bytes[at..]))
+        }
+        // A loop of its own for those that are asked by index.
+        match self {
+            Self::Listed => skip(Self::Listed, bytes, count),
+            Self::Ranked => skip(Self::Ranked, bytes, count),
+            _ => skip(self, bytes, count),
         }
     }
 
@@ -76,14 +90,15 @@ impl Layout {
 }
 
 /// Where the string with which `bytes` begin starts and ends.
-#[inline]
+#[inline(always)]
 pub(crate) fn string(bytes: &[u8]) -> (usize, usize) {
+    if bytes[0] < LONG { (1, 1 + bytes[0] as usize) } else { long_string(bytes) }
+}
+
+#[cold]
+fn long_string(bytes: &[u8]) -> (usize, usize) {
     let long = |digits: &[u8]| digits.iter().rev().fold(0, |sum, byte| sum << 8 | *byte as usize);
-    match bytes[0] {
-        LONG => (3, 3 + long(&bytes[1..3])),
-        LONGEST => (5, 5 + long(&bytes[1..4])),
-        length => (1, 1 + length as usize),
-    }
+    if bytes[0] == LONG { (3, 3 + long(&bytes[1..3])) } else { (5, 5 + long(&bytes[1..4])) }
 }
 
 /// The string with which `bytes` begin.

@@ -14,6 +14,9 @@ pub trait Memory {
     fn bytes(&self, block: BlockId) -> &[u8];
     /// The same, to be written.
     fn bytes_mut(&mut self, block: BlockId) -> &mut [u8];
+    /// Starts loading bytes that are about to be searched. Where an element begins follows from the one before it,
+    /// so a search by itself would wait for one cache line after the other.
+    fn prefetch(&self, _bytes: &[u8]) {}
     /// Whether [`Memory::label`] is to be called.
     fn wants_labels(&self) -> bool {
         false

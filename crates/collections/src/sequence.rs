@@ -197,8 +197,7 @@ impl Sequence {
                 return Cursor { place, at };
             }
         }
-        let at = (0..within).fold(0, |at, _| at + self.layout.element_bytes(&bytes[at..]));
-        Cursor { place, at }
+        Cursor { place, at: self.layout.skip(bytes, within) }
     }
 
     /// The bytes that begin with element number `index`.
@@ -228,6 +227,7 @@ impl Sequence {
             });
         }
         let (bytes, mut at) = (self.elements(place, memory), 0);
+        memory.prefetch(bytes);
         while at < bytes.len() && is_before(&bytes[at..]) {
             at += Layout::Ranked.element_bytes(&bytes[at..]);
             count += 1;
@@ -421,6 +421,7 @@ impl Sequence {
         let place =
             if self.is_packed() { Place::default() } else { self.hashed_place(hash(name, seed)) };
         let bytes = self.elements(place, memory);
+        memory.prefetch(bytes);
         // A loop of its own for each layout.
         let (at, bytes) = match self.layout {
             Layout::Integer(width) => return self.find_integer(name, width.into()),
@@ -517,7 +518,7 @@ impl Sequence {
     /// The block whose range of hashes has this one.
     #[inline]
     fn hashed_place(&self, hash: u64) -> Place {
-        self.blocks.last_where(|block| block.order <= hash)
+        self.blocks.last_up_to(hash)
     }
 
     fn has_room(&self, place: Place, bytes: usize, memory: &impl Memory) -> bool {

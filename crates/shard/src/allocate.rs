@@ -362,7 +362,7 @@ impl Shard {
         self.index.split(
             self.slab.memory_mut(),
             |memory, item| Head::read(memory, item).hash(memory, secret),
-            |memory, item| crate::prefetch::prefetch(&memory[item::offset(item)]),
+            |memory, item| crate::prefetch::prefetch(memory, item::offset(item)),
         );
     }
 

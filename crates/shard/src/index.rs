@@ -161,7 +161,7 @@ impl Index {
     }
 
     /// The first item with a matching tag in the first bucket of `hash`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn candidate(&self, memory: &[u8], hash: KeyHash) -> Option<ItemRef> {
         let bytes = bucket_bytes(memory, self.bucket(hash));
         let mut matches = matching_tags(bytes, hash.tag());

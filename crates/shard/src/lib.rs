@@ -81,7 +81,7 @@ pub use tombstone::TombstonePolicy;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::prefetch::prefetch;
+use crate::prefetch::{LINE_BYTES, prefetch};
 use adaptation::Adaptation;
 use collection::Collections;
 use counters::Counters;
@@ -320,18 +320,18 @@ impl Shard {
     /// Starts loading the index bucket of `hash`.
     #[inline]
     pub fn prefetch_bucket(&self, hash: KeyHash) {
-        prefetch(&self.slab.memory()[self.index.bucket(hash)]);
+        prefetch(self.slab.memory(), self.index.bucket(hash));
     }
 
     /// Starts loading the first two cache lines of the probable item of `hash`. Reads the bucket,
     /// which [`Shard::prefetch_bucket`] should have loaded by now.
-    #[inline]
+    #[inline(always)]
     pub fn prefetch_item(&self, hash: KeyHash) {
         let memory = self.slab.memory();
         if let Some(item) = self.index.candidate(memory, hash) {
             let at = item::offset(item);
-            prefetch(&memory[at]);
-            prefetch(&memory[(at + 64).min(memory.len() - 1)]);
+            prefetch(memory, at);
+            prefetch(memory, at + LINE_BYTES);
         }
     }
 

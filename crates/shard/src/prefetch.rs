@@ -5,10 +5,13 @@
 //! never faults and changes no state visible to a program.
 #![allow(unsafe_code)]
 
-/// Starts loading the cache line that holds `target` into every cache level.
+/// Bytes of a cache line.
+pub(crate) const LINE_BYTES: usize = 64;
+
+/// Starts loading the cache line that holds byte `at` of `memory`, which need not exist, into every cache level.
 #[inline(always)]
-pub(crate) fn prefetch<T: ?Sized>(target: &T) {
-    let address = (target as *const T).cast::<u8>();
+pub(crate) fn prefetch(memory: &[u8], at: usize) {
+    let address = memory.as_ptr().wrapping_add(at);
     #[cfg(target_arch = "x86_64")]
     // SAFETY: PREFETCHT0 is a hint; it neither faults nor reads architecturally, for any address.
     unsafe {

@@ -288,7 +288,7 @@ impl Shard {
             }
             for bucket in walk.where_now(buckets) {
                 self.index.visit_bucket(memory, bucket, |item| {
-                    prefetch(&memory[item::offset(item)]);
+                    prefetch(memory, item::offset(item));
                 });
                 shown +=
                     visit(if is_merged { (walk.bucket, walk.buckets) } else { (bucket, buckets) });

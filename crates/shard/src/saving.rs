@@ -210,7 +210,7 @@ impl Shard {
         let (bucket, bits) = self.index.bucket_with((saving.position as u32).reverse_bits());
         saving.position += END >> bits;
         self.save_tombstones((bucket, saving.horizon), &mut saving.summary, out, now);
-        self.index.visit_bucket(memory, bucket, |item| prefetch(&memory[item::offset(item)]));
+        self.index.visit_bucket(memory, bucket, |item| prefetch(memory, item::offset(item)));
         self.index.visit_bucket(memory, bucket, |item| {
             let head = Head::read(memory, item);
             if !self.is_alive(&head, now) {

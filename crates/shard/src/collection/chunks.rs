@@ -1,5 +1,6 @@
 //! The memory of a large collection: chunks of the shard, which are pieces of its item.
 
+use crate::prefetch::{LINE_BYTES, prefetch};
 use crate::{PIECE_HEADER_BYTES, Shard, item};
 use ringlane_collections::{BlockId, BlockLabel, Memory};
 use ringlane_types::request::ItemRef;
@@ -55,6 +56,12 @@ impl Memory for Chunks<'_> {
         let (slab, chunk) = (&mut self.shard.slab, ItemRef(block.0));
         let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
         &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]
+    }
+
+    #[inline]
+    fn prefetch(&self, bytes: &[u8]) {
+        // What makes a block longer than usual are long strings, which a search skips.
+        (0..bytes.len().min(2 << 10)).step_by(LINE_BYTES).for_each(|at| prefetch(bytes, at));
     }
 
     fn wants_labels(&self) -> bool {

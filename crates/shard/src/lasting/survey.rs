@@ -95,9 +95,7 @@ impl ChunkSet {
 /// Starts loading a chunk that a walk will come to soon after `chunk`.
 #[inline]
 pub(super) fn look_ahead(memory: &[u8], chunk: ItemRef, chunk_bytes: u32) {
-    if let Some(byte) = memory.get(item::offset(chunk) + CHUNKS_AHEAD * chunk_bytes as usize) {
-        prefetch(byte);
-    }
+    prefetch(memory, item::offset(chunk) + CHUNKS_AHEAD * chunk_bytes as usize);
 }
 
 /// The header of the item at `item`, if that is one and fits into a chunk of this size.
