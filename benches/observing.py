@@ -66,7 +66,8 @@ class Bench:
 
     def load(self, rate):
         flags = f"-a 127.0.0.1:{self.server.port} --keys 10000 --rate {rate} --seconds {self.seconds} --warmup 0.3"
-        flags += " --cpus 1 --mix get=9,set=1 --quiet"
+        # One at a time, a core of a small VM does not keep up with the rate.
+        flags += " --cpus 1 --pipeline 4 --mix get=9,set=1 --quiet"
         with tempfile.NamedTemporaryFile(suffix=".json") as out:
             done = subprocess.run([self.ringload, "run", *flags.split(), "--json", out.name], capture_output=True)
             assert done.returncode in (0, 3), done.stderr
