@@ -8,6 +8,12 @@
 
 use crate::memory::BlockId;
 
+mod list;
+mod row;
+
+pub use list::BlockList;
+use row::Row;
+
 /// Blocks of a group before it is divided.
 const GROUP_MAX: usize = 256;
 
@@ -30,9 +36,9 @@ pub(crate) struct Place {
     at: usize,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Group {
-    blocks: Vec<Block>,
+    blocks: Row,
     count: usize,
 }
 
@@ -142,7 +148,7 @@ impl Blocks {
     /// Changes what a block holds.
     pub(crate) fn update(&mut self, place: Place, change: impl FnOnce(&mut Block)) {
         let Group { blocks, count } = &mut self.groups[place.group];
-        let block = &mut blocks[place.at];
+        let block = &mut blocks.to_mut()[place.at];
         let (elements, bytes) = (block.count as usize, block.bytes as usize);
         change(block);
         *count = *count + block.count as usize - elements;
@@ -153,7 +159,7 @@ impl Blocks {
     /// Adds the first block.
     pub(crate) fn begin(&mut self, block: Block) {
         assert!(self.is_empty(), "it has none");
-        self.groups.push(Group { blocks: vec![block], count: block.count as usize });
+        self.groups.push(Group { blocks: Row::of(&[block]), count: block.count as usize });
         (self.count, self.bytes) = (block.count as usize, block.bytes as usize);
     }
 
@@ -208,9 +214,10 @@ impl Blocks {
 
     /// Notes that the memory of a block has moved. False if it has no such block.
     pub(crate) fn relocate(&mut self, from: BlockId, to: BlockId) -> bool {
-        let blocks = self.groups.iter_mut().flat_map(|group| &mut group.blocks);
-        let found = blocks.into_iter().find(|block| block.id == from);
-        found.map(|block| block.id = to).is_some()
+        self.groups.iter_mut().any(|Group { blocks, .. }| {
+            let found = blocks.iter().position(|block| block.id == from);
+            found.map(|at| blocks.to_mut()[at].id = to).is_some()
+        })
     }
 
     /// Number of blocks.
@@ -219,6 +226,6 @@ impl Blocks {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Block> {
-        self.groups.iter().flat_map(|group| &group.blocks)
+        self.groups.iter().flat_map(|group| group.blocks.iter())
     }
 }

@@ -45,6 +45,7 @@ mod testing;
 mod tests;
 mod thresholds;
 
+pub use blocks::BlockList;
 pub use deadlines::{push_timed_call, timed_call};
 use even::Even;
 use layout::Layout;

@@ -8,10 +8,9 @@ use std::ops::Range;
 use ringlane_types::data::DataWriter;
 use ringlane_types::time::Instant;
 
-use crate::Collection;
 use crate::layout::{Layout, is_live, member, score, text, value};
-use crate::memory::BlockId;
 use crate::scores::answer_score;
+use crate::{BlockList, Collection};
 
 /// What is answered of an element.
 #[derive(Clone, Copy, Debug)]
@@ -64,21 +63,14 @@ impl LongAnswer {
     }
 
     /// The blocks that it needs, in its order and with the bytes of their elements. To be asked once, at once.
-    pub fn blocks(&mut self, collection: &Collection) -> Vec<(BlockId, u32)> {
+    pub fn blocks(&mut self, collection: &Collection) -> BlockList {
         let blocks = collection.elements.blocks();
         let (first, before) = blocks.at_index(self.range.start);
         let (last, within) = blocks.at_index(self.range.end - 1);
-        let places =
-            std::iter::successors(Some(first), |at| blocks.next(*at).filter(|_| *at < last));
-        let mut all = Vec::with_capacity(blocks.len() * self.range.len() / blocks.count() + 2);
-        all.extend(places.map(|place| (blocks.get(place).id, blocks.get(place).bytes)));
-        let mut skipped = before;
-        if self.is_reversed {
-            all.reverse();
-            skipped = blocks.get(last).count as usize - 1 - within;
-        }
+        let behind = blocks.get(last).count as usize - 1 - within;
+        let skipped = if self.is_reversed { behind } else { before };
         self.range = skipped..skipped + self.range.len();
-        all
+        blocks.list((first, last), self.is_reversed)
     }
 
     /// Writes what it has of the `elements` of its next block.

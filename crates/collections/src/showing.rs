@@ -7,12 +7,12 @@ use ringlane_types::{PackedForm, ValueType};
 use crate::layout::{
     COUNT_BYTES, DEADLINE_BYTES, Layout, SCORE_BYTES, deadline, score, text, value,
 };
-use crate::memory::{BlockId, Memory};
+use crate::memory::Memory;
 use crate::progress::SLICE_ELEMENTS;
 use crate::run::{NOT_AN_INTEGER, Outcome, Run};
 use crate::scores::written;
 use crate::sequence::visit_integers;
-use crate::{Collection, layout_of};
+use crate::{BlockList, Collection, layout_of};
 
 /// A piece of a copy ends with the element that makes it this long.
 const PIECE_BYTES: usize = 16 << 10;
@@ -58,10 +58,8 @@ impl Collection {
     }
 
     /// The blocks of one that is not packed, in order, with the bytes of their elements.
-    pub fn element_blocks(&self) -> Vec<(BlockId, u32)> {
-        let mut all = Vec::with_capacity(self.elements.blocks().len());
-        all.extend(self.elements.blocks().iter().map(|block| (block.id, block.bytes)));
-        all
+    pub fn element_blocks(&self) -> BlockList {
+        self.elements.blocks().list_all()
     }
 }
 

@@ -340,7 +340,7 @@ impl Shard {
             });
         };
         let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
-        let blocks = collection.element_blocks().into_iter().filter(|(_, bytes)| *bytes > 0);
+        let blocks = collection.element_blocks().filter(|(_, bytes)| *bytes > 0);
         for (number, (block, bytes)) in blocks.enumerate() {
             let elements = &memory[item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES..];
             JournalItem { is_first: number == 0, ..item }.put(key, out, |out| {

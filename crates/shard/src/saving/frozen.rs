@@ -1,18 +1,17 @@
 //! A large collection as it was when the snapshot reached it, while clients go on changing it.
 //!
-//! The list of its blocks is noted at once: 8 bytes for each 2 KiB. A block that is about to change, move or go before
-//! it has been written is copied first. So a command pays for the blocks that it touches, no more is ever held than
-//! the collection had, and however busy it is, it is written once.
+//! The list of its blocks is noted at once, and shares its memory with the collection's own until that changes.
+//! A block that is about to change, move or go before it has been written is copied first. So a command pays for the
+//! blocks that it touches, no more is ever held than the collection had, and however busy it is, it is written once.
 //!
 //! Refused: beginning again at each change, which never ends on a busy queue; copying all of it in one turn.
 
 use std::collections::{BTreeMap, HashSet};
-use std::vec::IntoIter;
 
 use super::PART_BYTES;
 use crate::item::{self, Head};
 use crate::{PIECE_HEADER_BYTES, Shard};
-use ringlane_collections::{BlockId, Collection};
+use ringlane_collections::{BlockId, BlockList, Collection};
 use ringlane_snapshot::{CoreSummary, SavedItem, put_element};
 use ringlane_types::key::Key;
 use ringlane_types::request::ItemRef;
@@ -25,18 +24,44 @@ pub(crate) struct Frozen {
     /// What its next record says.
     saved: SavedItem,
     /// Its blocks, with the bytes of their elements.
-    blocks: IntoIter<(BlockId, u32)>,
+    blocks: BlockList,
     /// Blocks that need no copy: they have been written or copied, or are new.
-    settled: HashSet<u32, ahash::RandomState>,
+    settled: Settled,
     copies: BTreeMap<u32, Box<[u8]>>,
     /// Bytes of those.
     copied_bytes: usize,
 }
 
+/// A set of blocks in many small tables, so that neither making it nor its growth takes long.
+struct Settled {
+    tables: Vec<HashSet<u32, ahash::RandomState>>,
+    hasher: ahash::RandomState,
+    count: usize,
+}
+
+impl Settled {
+    /// One for about so many blocks.
+    fn new(blocks: usize, hasher: ahash::RandomState) -> Self {
+        const TABLE_BLOCKS: usize = 1024;
+        // Under the same hasher, the blocks of one table would have some bits of their hashes in common.
+        let empty =
+            HashSet::with_hasher(ahash::RandomState::with_seed(hasher.hash_one(0) as usize));
+        Self { tables: vec![empty; 16 + blocks / TABLE_BLOCKS], hasher, count: 0 }
+    }
+
+    /// False if it has the block already.
+    fn insert(&mut self, block: u32) -> bool {
+        let table = self.hasher.hash_one(block) as usize % self.tables.len();
+        let is_new = self.tables[table].insert(block);
+        self.count += usize::from(is_new);
+        is_new
+    }
+}
+
 impl Frozen {
-    /// About the bytes that it holds.
+    /// About the bytes that it holds, if the collection changes all over.
     pub(crate) fn bytes(&self) -> usize {
-        self.copied_bytes + 8 * self.blocks.len() + 6 * self.settled.capacity()
+        self.copied_bytes + 24 * self.blocks.len() + 8 * self.settled.count
     }
 }
 
@@ -51,15 +76,15 @@ impl Shard {
     pub(crate) fn freeze_blocks(
         &self,
         (head, chain): (&Head, u32),
-        blocks: Vec<(BlockId, u32)>,
+        blocks: BlockList,
         now: Instant,
     ) -> Frozen {
         let hasher = self.hash_secret.table_hasher();
         Frozen {
             chain: Some(chain),
             saved: self.saved_item(head, now),
-            settled: HashSet::with_capacity_and_hasher(2 * blocks.len(), hasher),
-            blocks: blocks.into_iter(),
+            settled: Settled::new(blocks.len(), hasher),
+            blocks,
             copies: BTreeMap::new(),
             copied_bytes: 0,
         }

@@ -1,0 +1,63 @@
+//! The blocks of one group: a vector whose clones share it until one of them changes.
+//!
+//! Refused: `Rc<Vec<_>>`, which costs each search another cache miss for every group that it looks at.
+
+use std::ops::Deref;
+use std::rc::Rc;
+
+use super::{Block, GROUP_MAX};
+
+/// At least one block, until the last one is removed.
+#[derive(Clone, Debug)]
+pub(super) struct Row {
+    /// The blocks, and behind them room for more.
+    slots: Rc<[Block]>,
+    len: usize,
+}
+
+impl Deref for Row {
+    type Target = [Block];
+
+    #[inline]
+    fn deref(&self) -> &[Block] {
+        &self.slots[..self.len]
+    }
+}
+
+impl Row {
+    pub(super) fn of(blocks: &[Block]) -> Self {
+        Self { slots: blocks.into(), len: blocks.len() }
+    }
+
+    /// Its blocks, which nobody shares from now on.
+    #[inline]
+    pub(super) fn to_mut(&mut self) -> &mut [Block] {
+        &mut Rc::make_mut(&mut self.slots)[..self.len]
+    }
+
+    pub(super) fn insert(&mut self, at: usize, block: Block) {
+        if self.len == self.slots.len() {
+            let room = (2 * self.len).min(GROUP_MAX + 1);
+            self.slots = (0..room).map(|at| *self.get(at).unwrap_or(&block)).collect();
+        }
+        self.len += 1;
+        let blocks = self.to_mut();
+        blocks.copy_within(at..blocks.len() - 1, at + 1);
+        blocks[at] = block;
+    }
+
+    pub(super) fn remove(&mut self, at: usize) -> Block {
+        let block = self[at];
+        if at + 1 < self.len {
+            self.to_mut().copy_within(at + 1.., at);
+        }
+        self.len -= 1;
+        block
+    }
+
+    pub(super) fn split_off(&mut self, at: usize) -> Self {
+        let rest = Self::of(&self[at..]);
+        self.len = at;
+        rest
+    }
+}
