@@ -28,6 +28,8 @@ mod live;
 mod load;
 #[path = "cluster/logs.rs"]
 mod logs;
+#[path = "cluster/long_commands.rs"]
+mod long_commands;
 #[path = "cluster/long_values.rs"]
 mod long_values;
 #[path = "cluster/membership.rs"]

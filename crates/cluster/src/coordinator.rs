@@ -86,6 +86,7 @@ mod hedging;
 mod key_queue;
 mod leads;
 mod leases;
+mod long_calls;
 mod newest;
 mod notices;
 mod old_data;
@@ -233,6 +234,8 @@ pub struct Coordinator {
     history: History,
     catch_ups: leads::CatchUps,
     exports: exports::Exports,
+    /// Keys for whose backlogs operations wait.
+    busy_keys: Vec<ringlane_types::key::KeyBuf>,
     hot_keys: HotKeys,
     leases: Leases,
     grants: Grants,
@@ -279,6 +282,7 @@ impl Coordinator {
             history: History::new(hasher()),
             catch_ups: leads::CatchUps::new(hasher()),
             exports: exports::Exports::default(),
+            busy_keys: Vec::new(),
             hot_keys: HotKeys::new(settings.hot_keys, hasher()),
             leases: Leases::new(settings.hot_keys.cache_bytes_max, hasher()),
             grants: Grants::new(hasher()),
@@ -549,6 +553,7 @@ impl Coordinator {
     pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         self.run_hedges(turn);
         self.run_checks(turn);
+        self.look_at_backlogs(turn);
         self.begin_queued(turn);
         let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
         transfers.tick(&mut shared, turn);

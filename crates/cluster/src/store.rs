@@ -140,6 +140,17 @@ pub trait ReplicaStore {
         false
     }
 
+    /// Whether any key is busy.
+    fn has_backlogs(&self) -> bool {
+        false
+    }
+
+    /// Whether the elements of the large collection of `key` lag behind its record: a long command is at work on them, a
+    /// slice in each turn. A request would have to finish that first, and there is no export meanwhile.
+    fn is_busy(&self, _key: Key<'_>) -> bool {
+        false
+    }
+
     /// Whether that call has found no collection, whatever a read has shown before it.
     fn has_begun_anew(&self) -> bool {
         false

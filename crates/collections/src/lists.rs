@@ -137,6 +137,7 @@ impl<M: Memory> Run<'_, '_, M> {
             b"AFTER" => 1,
             _ => return Err(SYNTAX),
         };
+        self.check(value)?;
         let mut found = None;
         self.for_range(0..self.collection.count(), false, |index, element, _, _| {
             found = (text(element) == pivot).then_some(index);

@@ -225,6 +225,15 @@ impl ReplicaStore for ShardStore<'_> {
         true
     }
 
+    #[inline]
+    fn has_backlogs(&self) -> bool {
+        self.shard.has_backlogs()
+    }
+
+    fn is_busy(&self, key: Key<'_>) -> bool {
+        self.shard.is_busy(key.bytes, self.hash(key))
+    }
+
     fn has_begun_anew(&self) -> bool {
         self.shard.has_begun_anew()
     }

@@ -51,6 +51,7 @@ mod lasting;
 mod locking;
 pub(crate) mod locks;
 mod lone;
+mod lone_in_cluster;
 mod messages;
 mod performing;
 mod program;
@@ -90,6 +91,7 @@ pub struct Transaction {
     is_inspection: bool,
     /// It is a single request of a pipeline.
     is_lone: bool,
+    in_cluster: lone_in_cluster::LoneInCluster,
     /// It is an attempt of the wait with this number.
     wait: Option<u64>,
     /// The answer of that may come in parts.
@@ -247,6 +249,7 @@ impl Transaction {
             number: 0,
             is_inspection,
             is_lone: false,
+            in_cluster: Default::default(),
             wait: None,
             takes_parts: false,
             is_open: false,

@@ -152,6 +152,7 @@ impl Shard {
     /// Frees the chunks of an item that is in neither the index nor the wheel.
     pub(super) fn free_item(&mut self, item: ItemRef, chain: u32) {
         if chain != NO_CHAIN {
+            self.collections.backlogs.forget(chain);
             if self.keep_for_readings(item, chain) {
                 return;
             }

@@ -22,6 +22,7 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
+mod backlog;
 mod checkpoint;
 mod chunks;
 mod copying;
@@ -79,6 +80,7 @@ pub(super) struct Collections {
     thresholds: Thresholds,
     pub(super) expiry: FieldExpiry,
     readings: Readings,
+    pub(super) backlogs: backlog::Backlogs,
 }
 
 /// A collection on its way into an item.
@@ -114,6 +116,7 @@ impl Collections {
             thresholds: Thresholds::default(),
             expiry: FieldExpiry::default(),
             readings: Readings::default(),
+            backlogs: Default::default(),
         }
     }
 
@@ -158,8 +161,8 @@ impl Shard {
             Err(refusal) => return refusal,
         };
         let mut collection = self.take_collection(found.map(|(_, head)| head), value_type);
-        if !is_lent && self.collections.puts_off_long && call.allowance.is_limited() {
-            long.pace = Pace::IfShort;
+        if !is_lent && call.allowance.is_limited() {
+            self.choose_pace(call, &collection, &mut long);
         }
         long.begin_slice(found.is_some(), *time, &mut self.scratch.answer);
         let head = found.map(|(_, head)| head);
@@ -275,7 +278,9 @@ impl Shard {
                 .saturating_sub(16),
             answer_bytes_max: self.item_bytes_max as usize + ANSWER_EXCESS_BYTES,
             pace,
-            is_bounded: self.has_tombstones(),
+            is_bounded: self.has_tombstones()
+                && pace == Pace::Whole
+                && self.collections.replication.replayed.is_empty(),
             sends_parts: false,
             now,
             thresholds: self.collections.thresholds,

@@ -35,7 +35,13 @@ impl Shard {
             self.begin_change();
         }
         if call.function.value_type() != ValueType::String {
+            if self.has_tombstones() {
+                return self.call_on_record(request, call, now);
+            }
             return self.call_collection(request, call, now);
+        }
+        if matches!(call.function, Function::CopyOut | Function::Dump) {
+            self.finish_backlog(request.key, request.hash, now);
         }
         match call.function {
             Function::CopyOut => return self.copy_out(request, call, now),
@@ -43,7 +49,7 @@ impl Shard {
             Function::Dump if self.has_collection(request, now) => {
                 return self.call_collection(request, call, now);
             }
-            Function::ReadOn => return self.read_on(call, now),
+            Function::ReadOn => return self.read_on(request.hash, call, now),
             // A string needs no slices.
             Function::Dump => drop(self.take_unfinished_call()),
             _ => {}

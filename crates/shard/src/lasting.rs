@@ -105,6 +105,12 @@ impl Shard {
         self.tombstones.iter_mut().for_each(|tombstones| tombstones.table.clear());
     }
 
+    /// The memory as a process that is killed now would leave it, if it outlives that.
+    pub fn into_memory(mut self) -> Option<LastingMemory> {
+        let (items, ledger) = self.is_lasting().then(|| self.slab.take_memory())?;
+        Some(LastingMemory { items, ledger })
+    }
+
     /// Whether its memory outlives the process.
     #[inline]
     pub fn is_lasting(&self) -> bool {
@@ -199,7 +205,8 @@ impl Shard {
         let page_bytes = self.slab.page_bytes();
         let Some(ledger) = &mut self.slab.ledger else { return };
         // The tokens of a cluster's clients are only on the heap, and items without theirs would be wrong.
-        if ledger.is_held || !self.tokens.is_empty() {
+        // So are backlogs, without which elements are not those of their version.
+        if ledger.is_held || !self.tokens.is_empty() || !self.collections.backlogs.are_none() {
             return;
         }
         if std::mem::take(&mut ledger.is_rearranged) {

@@ -66,7 +66,7 @@ impl Shard {
     /// Does some background work, touching about `budget` items at most. Returns whether more could
     /// be done now.
     pub fn maintain(&mut self, now: Instant, budget: u32) -> bool {
-        let has_more = self.work_off(now, budget);
+        let has_more = self.work_off(now, budget) | self.advance_backlogs(now);
         if !self.is_lasting() {
             return has_more;
         }

@@ -171,7 +171,12 @@ impl Shard {
                 return self.leave_out(&request);
             }
         }
-        let Some(head) = self.collection_of(&request, now) else { return LoadOutcome::NoRoom };
+        let Some(head) = self.collection_of(&request, now) else {
+            // A command of a backlog is recorded before it is known whether it leaves any elements.
+            let is_emptied =
+                self.record_version(request.key, request.hash) == Some(amendment.after);
+            return if is_emptied { LoadOutcome::Done } else { LoadOutcome::NoRoom };
+        };
         item::set_version(self.slab.memory_mut(), head.item, amendment.after);
         let marks = head.marks & !(STALE | WON) | amendment.marks & (STALE | WON);
         item::set_used(self.slab.memory_mut(), head.item, head.accessed, marks);

@@ -173,13 +173,16 @@ impl Shard {
         now: Instant,
         state_of: impl Fn(KeyHash) -> CollectionState,
     ) -> bool {
+        // A core that has stopped does nothing else.
+        self.advance_backlogs(now);
         let mut saving = self.saving.take().expect("it was begun");
         let (full, mut buckets) = (out.len() + SLICE_BYTES, 0);
         while out.len() < full {
             if let Some(key) = saving.apart.pop() {
                 let state = state_of(self.hash_key(key.get()));
                 let is_frozen = saving.frozen().is_some_and(|frozen| frozen.chain.is_some());
-                let waits = state == CollectionState::Changing && !is_frozen;
+                let is_busy = self.is_busy(&key.bytes, self.hash_key(key.get()));
+                let waits = (state == CollectionState::Changing || is_busy) && !is_frozen;
                 if !waits {
                     saving.part = self.save_part(&mut saving, key.get(), state, out, now);
                 }

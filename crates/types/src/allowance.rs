@@ -8,9 +8,21 @@ impl Allowance {
     /// Enough for every value.
     pub const FULL: Self = Self(u32::MAX);
 
+    /// In a cluster, that of a request that has come back with [`NEEDS_SLICES`]. It takes any answer that is made as a
+    /// whole, or a [ticket](crate::data::NextPart) for one.
+    pub const IN_SLICES: Self = Self(u32::MAX - 2);
+    /// The same if it also takes an answer in parts.
+    pub const IN_PARTS: Self = Self(u32::MAX - 1);
+
+    /// Whether it is one of those two.
+    #[inline]
+    pub fn has_time(self) -> bool {
+        self == Self::IN_SLICES || self == Self::IN_PARTS
+    }
+
     /// An allowance of `bytes`; unlimited from 4 GiB on.
     pub fn of(bytes: usize) -> Self {
-        Self(u32::try_from(bytes).unwrap_or(u32::MAX))
+        if bytes < Self::IN_SLICES.0 as usize { Self(bytes as u32) } else { Self::FULL }
     }
 
     /// Whether it is limited.

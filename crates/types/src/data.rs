@@ -4,6 +4,9 @@
 //! get them as they are, those of version 2 and of the compact protocol a translation item by item, and
 //! between cores and nodes they travel unread. Refused: a tree of values, an allocation for each.
 
+use crate::call::Arguments;
+use crate::wire::{Reader, Writer};
+
 /// An answer, whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Data<'s>(pub &'s [u8]);
@@ -33,12 +36,58 @@ pub enum DataItem<'s> {
     Set(usize),
 }
 
+/// The ticket with which [`ReadOn`](crate::call::Function::ReadOn) gets the next part of an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NextPart {
+    /// What its shard calls it; never 0.
+    pub number: u64,
+    /// The key of the node of that shard, if it is another one.
+    pub holder: Option<u64>,
+}
+
+/// Bytes of a ticket: its number, whether it has a holder, and which.
+const TICKET_BYTES: usize = 17;
+
+impl NextPart {
+    /// The one that these arguments ask for.
+    pub fn named_by(mut arguments: Arguments<'_>) -> Option<Self> {
+        Self::read(arguments.next()?)
+    }
+
+    /// The arguments that ask for it.
+    pub fn arguments(self) -> Vec<u8> {
+        let mut list = Vec::new();
+        Arguments::push(&mut list, &Self::written(Some(self)));
+        list
+    }
+
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(bytes);
+        let (number, is_held, holder) = (reader.u64().ok()?, reader.u8().ok()?, reader.u64().ok()?);
+        (number > 0).then_some(Self { number, holder: (is_held == 1).then_some(holder) })
+    }
+
+    fn written(next: Option<Self>) -> Vec<u8> {
+        let (mut bytes, holder) = (Vec::with_capacity(TICKET_BYTES), next.and_then(|it| it.holder));
+        bytes.put_u64(next.map_or(0, |it| it.number));
+        bytes.put_u8(holder.is_some().into());
+        bytes.put_u64(holder.unwrap_or(0));
+        bytes
+    }
+}
+
 impl<'s> Data<'s> {
-    /// If it is only a part of an answer: its items, and the number by which
-    /// [`ReadOn`](crate::call::Function::ReadOn) gets the next one, unless it is the last.
-    pub fn part(self) -> Option<(Data<'s>, Option<u64>)> {
-        let (number, items) = self.0.strip_prefix(b"@")?.split_first_chunk()?;
-        Some((Data(items), Some(u64::from_le_bytes(*number)).filter(|number| *number > 0)))
+    /// If it is only a part of an answer: its items, and the ticket for the next one, unless it is the last.
+    pub fn part(self) -> Option<(Data<'s>, Option<NextPart>)> {
+        let (ticket, items) = self.0.strip_prefix(b"@")?.split_at_checked(TICKET_BYTES)?;
+        Some((Data(items), NextPart::read(ticket)))
+    }
+
+    /// A copy that, if it is a part, names the node that has the next one.
+    pub fn held_by(self, holder: u64) -> Vec<u8> {
+        let Some((items, next)) = self.part() else { return self.0.to_vec() };
+        let next = next.map(|next| NextPart { holder: Some(holder), ..next });
+        [b"@", &NextPart::written(next)[..], items.0].concat()
     }
 
     /// Whether it is an error.
@@ -170,7 +219,8 @@ impl DataWriter<'_> {
 
     /// Makes what has been written a [part](Data::part).
     pub fn make_part(&mut self, next: Option<u64>) {
-        self.0.splice(..0, [b'@'].into_iter().chain(next.unwrap_or(0).to_le_bytes()));
+        let next = next.map(|number| NextPart { number, holder: None });
+        self.0.splice(..0, [b'@'].into_iter().chain(NextPart::written(next)));
     }
 
     #[inline]

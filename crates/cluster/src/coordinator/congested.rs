@@ -165,6 +165,9 @@ impl Coordinator {
         let allowance = match &request.operation {
             Command::Get(get) if get.omits_value => return false,
             Command::Get(get) => get.allowance,
+            Command::Call(call) if call.allowance.has_time() => {
+                return !turn.effects.takes_long_answer(peer);
+            }
             _ => Allowance::FULL,
         };
         allowance.0 as usize > self.settings.long_bytes

@@ -20,6 +20,7 @@ use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Forwarded, Phase};
 use super::{CHECK_EVERY, ClientRef, Coordinator, Effects, Members, Turn};
 use ringlane_types::codec;
+use ringlane_types::data::Data;
 use ringlane_types::request::{Delete, Operation as Command, Response};
 use ringlane_types::time::Instant;
 
@@ -357,6 +358,12 @@ impl Coordinator {
                     this.counters.malformed += 1;
                     Step::End(Ending::Uncertain)
                 }
+                Ok(Response::Data(data)) if data.part().is_some() => {
+                    task.set_answered();
+                    this.note_performed(task, version);
+                    this.pass_on(asker, task.key.get(), &held_by(from, data), turn);
+                    Step::End(Ending::Answered)
+                }
                 Ok(_) => {
                     task.set_answered();
                     this.note_performed(task, version);
@@ -416,4 +423,12 @@ fn is_plain_delete(task: &Task) -> bool {
     let operation = codec::decode_request(&task.request).map(|request| request.operation);
     task.asked.consistency.is_configured()
         && matches!(operation, Ok(Command::Delete(delete)) if delete == Delete::default())
+}
+
+/// The encoded response with a part that has come from `holder`, and says so.
+#[cold]
+fn held_by(holder: Peer, part: Data<'_>) -> Vec<u8> {
+    let mut response = Vec::new();
+    codec::append_response(&Response::Data(Data(&part.held_by(holder.node.0))), &mut response);
+    response
 }

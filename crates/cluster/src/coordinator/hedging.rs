@@ -20,7 +20,7 @@ use super::super::link::Peer;
 use super::super::message::OperationId;
 use super::super::store::ReplicaStore;
 use super::forwarding::Recipient;
-use super::operation::{Operation, Origin, Progress, Step, Task};
+use super::operation::{Kind, Operation, Origin, Progress, Step, Task};
 use super::phase::{Forwarded, Phase, Read};
 use super::replicas::State;
 use super::{Coordinator, Effects, Timer, Turn};
@@ -67,7 +67,7 @@ impl Coordinator {
         let asked = task.asked;
         self.settings.replication.replicas() > 1
             && !asked.kind.may_change()
-            && asked.kind != super::operation::Kind::Scan
+            && !matches!(asked.kind, Kind::Scan | Kind::ReadOn)
             && !matches!(asked.origin, Origin::Message(_))
     }
 

@@ -47,6 +47,8 @@ pub(super) enum Kind {
     LeaseRead,
     /// A step through a collection, whose cursor means something on one replica only: the first that is there.
     Scan,
+    /// Asks for the next part of an answer, which one node has.
+    ReadOn,
     /// Asks how many replicas hold the record.
     Census,
     /// Replaces the record, whatever it was: a plain set.
@@ -63,6 +65,7 @@ impl Kind {
             Access::Read | Access::None => match command {
                 Command::Get(get) if get.is_plain() => Self::PlainGet,
                 Command::Call(call) if call.function == Function::Census => Self::Census,
+                Command::Call(call) if call.function == Function::ReadOn => Self::ReadOn,
                 Command::Call(call)
                     if matches!(
                         call.function,

@@ -35,6 +35,9 @@ impl Coordinator {
                 Origin::Node(..) | Origin::Message(_) => Step::End(Ending::NotBegun),
             };
         }
+        if operation.task.asked.kind == Kind::ReadOn {
+            return self.read_on(operation, turn);
+        }
         if operation.task.is_bounded_for_another_node() && operation.task.has_begun_round() {
             // Promises of an earlier view may be lost, so its bound may no longer be older than all later writes.
             return Step::End(Ending::NotBegun);

@@ -29,7 +29,7 @@ impl Coordinator {
             Ok(request) if !is_sendable(&request.operation) => {
                 self.reply_not_begun(from, asked, turn);
             }
-            Ok(request) if alone && steps_of(&request.operation).is_none() => {
+            Ok(request) if alone && is_answered_at_once(&request.operation) => {
                 // Another node hashes with another seed.
                 request.hash = self.hash(request.full_key());
                 if self.answer_must_wait(from, request, turn) {
@@ -123,6 +123,11 @@ impl Coordinator {
     ) {
         self.reply_forward(peer, asked, ForwardOutcome::NotBegun, Version::NONE, b"", turn);
     }
+}
+
+/// Whether the only replica needs no operation for it.
+fn is_answered_at_once(command: &Command<'_>) -> bool {
+    !matches!(command, Command::Call(call) if call.allowance.has_time() || steps_of(command).is_some())
 }
 
 /// Whether a request has a meaning outside the process it was made in.

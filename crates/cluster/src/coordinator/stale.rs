@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
-use super::operation::{Origin, Task};
+use super::operation::{Kind, Origin, Task};
 use super::phase::Forwarded;
 use super::{CHECK_EVERY, Coordinator, Effects, Turn};
 use ringlane_types::codec;
@@ -49,6 +49,9 @@ impl Coordinator {
         {
             return false;
         }
+        if turn.store.is_busy(task.key.get()) {
+            return false;
+        }
         let mut request = codec::decode_request(&task.request).expect("checked at first");
         if let Origin::Node(peer, _) = task.asked.origin
             && self.answer_must_wait(peer, &request, turn)
@@ -76,5 +79,6 @@ impl Coordinator {
 }
 
 fn accepts_stale(task: &Task) -> bool {
-    task.asked.consistency == Consistency::Stale && !task.asked.kind.may_change()
+    let kind = task.asked.kind;
+    task.asked.consistency == Consistency::Stale && !kind.may_change() && kind != Kind::ReadOn
 }

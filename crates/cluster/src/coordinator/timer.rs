@@ -1,6 +1,6 @@
 //! The deadlines of a coordinator.
 
-/// Why a core has to be called again.
+/// Why a core has to be called again. `Hints` is the last.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Timer {
     /// An operation is to be checked.
@@ -17,6 +17,8 @@ pub(super) enum Timer {
     AntiEntropy,
     /// A large collection is to be asked for, or has not been for long.
     CatchUps,
+    /// A key for which operations wait may no longer be busy.
+    Backlogs,
     /// Hints are to be sent, or will be too old.
     Hints,
 }
@@ -27,6 +29,4 @@ impl From<Timer> for usize {
     }
 }
 
-pub(super) type Timers = crate::timers::Timers<Timer, 8>;
-
-const _: () = assert!(Timer::Hints as usize + 1 == 8, "the table has a place for each timer");
+pub(super) type Timers = crate::timers::Timers<Timer, { Timer::Hints as usize + 1 }>;

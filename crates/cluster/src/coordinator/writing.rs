@@ -55,6 +55,9 @@ impl Coordinator {
         members: &Members,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
+        if turn.store.has_backlogs() && self.waits_for_backlog(operation, turn) {
+            return Step::Wait;
+        }
         let task = &mut operation.task;
         let kind = task.asked.kind;
         assert!(!task.answered, "what nobody waits for is not performed");
@@ -208,7 +211,7 @@ impl Coordinator {
     }
 
     /// Performs the request on the own store.
-    fn execute<S: ReplicaStore, O: Effects>(
+    pub(super) fn execute<S: ReplicaStore, O: Effects>(
         &self,
         task: &mut Task,
         version: Version,

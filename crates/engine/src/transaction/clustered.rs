@@ -163,7 +163,8 @@ impl Replicating {
     /// Takes over a transaction whose due part is of this core.
     pub(super) fn accept(&mut self, mut transaction: Box<Transaction>, pinned: Databases) {
         let due = transaction.due;
-        if transaction.parts[due].asking.tags.is_empty() && !transaction.fans_out() {
+        let has_steps = !transaction.fans_out() && !transaction.is_lone;
+        if transaction.parts[due].asking.tags.is_empty() && has_steps {
             transaction.parts[due].asking = match transaction.copying_steps() {
                 Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter(), pinned) },
                 None => Asking::of(transaction.parts[due].steps(), pinned),
@@ -180,6 +181,10 @@ impl Replicating {
     /// The coordinator has answered what it was asked under `asker`.
     pub(crate) fn answered(&mut self, asker: ClientRef, response: &Response<'_>) {
         let transaction = self.by_number.get_mut(&asker.connection).expect("it waits for this");
+        if transaction.is_lone {
+            transaction.take_lone_answer(response);
+            return self.ready.push_back(asker.connection);
+        }
         if transaction.fans_out() {
             transaction.programs().answered(0, response);
             return self.ready.push_back(asker.connection);
@@ -257,8 +262,12 @@ impl Engine {
         {
             let taken = self.transactions.replicating.by_number.remove(&number);
             let mut transaction = taken.expect("what is ready is there");
-            if transaction.fans_out() {
-                match self.fan_out((number, &mut transaction), now, budget, links) {
+            if transaction.fans_out() || transaction.is_lone {
+                let halt = match transaction.is_lone {
+                    true => self.ask_for_lone((number, &transaction), now, budget, links),
+                    false => self.fan_out((number, &mut transaction), now, budget, links),
+                };
+                match halt {
                     Halt::Core(core) => pass_on(core, transaction),
                     Halt::Turn => self.transactions.replicating.accept(transaction, self.pinned),
                     Halt::Asked => {

@@ -63,6 +63,8 @@ impl Engine {
             KeyHash::of_key(Key { database, bytes: request.key }, &self.config.hash_secret);
         let mut transaction = Box::new(Transaction::new(outbox.asker(sequence), false));
         transaction.is_lone = true;
+        transaction.in_cluster.consistency =
+            deferred.form().consistency(session.pipeline.consistency);
         transaction.takes_parts =
             matches!(deferred.form(), ReplyForm::Resp(form) if form.is_answered());
         transaction.push(self.owner(&request), &request);
@@ -92,16 +94,15 @@ impl Transaction {
             };
             let response = codec::decode_response(message).expect(OWN);
             let part = if let Response::Data(data) = response { data.part() } else { None };
-            let Some((data, number)) = part else {
+            let Some((data, next)) = part else {
                 return answer(if is_first {
                     LoneAnswer::Whole(&response)
                 } else {
                     LoneAnswer::Broken
                 });
             };
-            let next = number.map(|number| {
-                let mut list = Vec::new();
-                Arguments::push(&mut list, number.to_string().as_bytes());
+            let next = next.map(|next| {
+                let list = next.arguments();
                 let operation = Operation::Call(Call::new(Function::ReadOn, Arguments(&list)));
                 encoded(&Request { operation, ..request })
             });

@@ -31,6 +31,7 @@ pub(super) struct Checkpoint {
 impl Shard {
     /// Remembers the large collection of a key until [`Shard::end_checkpoints`], which is due in the same turn.
     pub fn checkpoint(&mut self, (key, hash): (&[u8], KeyHash), now: Instant) {
+        self.finish_backlog(key, hash, now);
         let Some(head) = self.collection_of(&naming((key, hash)), now) else { return };
         let Some(chain) = head.chain(self.slab.memory()) else { return };
         self.pin(head.item);

@@ -8,7 +8,7 @@ use std::mem;
 
 use crate::Shard;
 use crate::function::SCRATCH_BYTES_KEPT;
-use ringlane_collections::{Pace, SliceProgress, Thresholds};
+use ringlane_collections::{Collection, Pace, SliceProgress, Thresholds};
 use ringlane_types::call::Call;
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
@@ -74,12 +74,22 @@ impl LongCall {
 
 impl Shard {
     /// From now on, long commands on collections come back undone if they have an allowance, marked with
-    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES). A shard with records performs them at once.
+    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES). A shard with records has rules of its own: see `backlog`.
     pub fn put_off_long_calls(&mut self) {
         self.collections.puts_off_long = !self.has_tombstones();
     }
 
-    /// Takes that back.
+    /// Decides whether a command with an allowance comes back undone if it is long.
+    #[inline]
+    pub(super) fn choose_pace(&self, call: &Call<'_>, on: &Collection, long: &mut LongCall) {
+        if self.collections.puts_off_long {
+            long.pace = Pace::IfShort;
+        } else if self.has_tombstones() && !on.is_packed() {
+            long.suit_record(call);
+        }
+    }
+
+    /// Takes back [`Shard::put_off_long_calls`].
     pub(crate) fn perform_long_calls(&mut self) {
         self.collections.puts_off_long = false;
     }

@@ -55,7 +55,7 @@ fn large_shape(key_bytes: usize, value_bytes: usize) -> Shape {
 impl Shard {
     /// Begins to export the large collection of a key as it is now. Returns the number of the export.
     pub fn begin_export(&mut self, key: (&[u8], KeyHash), now: Instant) -> Option<u64> {
-        let (_, head) = self.find_any(key.0, key.1)?;
+        let (_, head) = self.find_any(key.0, key.1).filter(|_| !self.is_busy(key.0, key.1))?;
         let value_type = Some(self.type_of(&head)).filter(|it| *it != ValueType::String)?;
         let frozen = self.freeze(&head, head.chain(self.slab.memory())?, now);
         let replication = &mut self.collections.replication;
@@ -230,6 +230,7 @@ impl Shard {
     /// Ends all of them.
     pub(crate) fn abandon_moves(&mut self) {
         self.collections.replication.exports.clear();
+        self.collections.backlogs.forget_all();
         while let Some(import) = self.collections.replication.imports.last() {
             self.abandon_move(import.number);
         }

@@ -10,8 +10,9 @@ use crate::Shard;
 use crate::item::{self, Head};
 use crate::saving::frozen::Frozen;
 use ringlane_collections::{BlockId, LongAnswer};
-use ringlane_types::call::{Call, integer};
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::call::Call;
+use ringlane_types::data::{Data, DataWriter, NextPart};
+use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{ItemRef, Response};
 use ringlane_types::time::Instant;
 
@@ -30,13 +31,15 @@ const TOO_MANY: &[u8] =
 #[derive(Default)]
 pub(super) struct Readings {
     all: Vec<Reading>,
-    last_number: u64,
+    pub(super) last_number: u64,
     /// The items and chains of collections that were removed while they were read.
     removed: Vec<(ItemRef, u32)>,
 }
 
 struct Reading {
+    /// That of its next part: one that is asked for again has been lost on its way, and the answer with it.
     number: u64,
+    hash: KeyHash,
     frozen: Frozen,
     rest: LongAnswer,
     /// When its last part was written.
@@ -47,6 +50,12 @@ impl Readings {
     #[inline]
     pub(super) fn are_none(&self) -> bool {
         self.all.is_empty()
+    }
+
+    /// A number for a ticket that no earlier process of this node has given out.
+    pub(super) fn next_number(&mut self, now: Instant) -> u64 {
+        self.last_number = (self.last_number + 1).max(now.as_millis() << 16);
+        self.last_number
     }
 
     fn bytes(&self) -> usize {
@@ -77,19 +86,17 @@ impl Shard {
         let chain = head.chain(self.slab.memory()).expect("it is large");
         let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
         let frozen = self.freeze_blocks((head, chain), rest.blocks(collection), now);
-        self.collections.readings.last_number += 1;
-        let number = self.collections.readings.last_number;
-        self.write_part(Reading { number, frozen, rest, used: now })
+        self.write_part(Reading { number: 0, hash: self.hash_of(head), frozen, rest, used: now })
     }
 
     /// Answers with the next part of the reading that `call` names; with a miss if that has ended.
     #[cold]
-    pub(crate) fn read_on(&mut self, call: &Call<'_>, now: Instant) -> Response<'_> {
+    pub(crate) fn read_on(&mut self, hash: KeyHash, call: &Call<'_>, now: Instant) -> Response<'_> {
         self.take_unfinished_call();
-        let (number, all) =
-            ({ call.arguments }.next().and_then(integer), &mut self.collections.readings.all);
-        let Some(at) = all.iter().position(|it| Some(it.number as i64) == number) else {
-            return Response::Miss;
+        let number = NextPart::named_by(call.arguments).map_or(0, |next| next.number);
+        let all = &mut self.collections.readings.all;
+        let Some(at) = all.iter().position(|it| it.number == number && it.hash == hash) else {
+            return self.answer_queued(number);
         };
         let reading = Reading { used: now, ..all.swap_remove(at) };
         self.scratch.answer.clear();
@@ -107,6 +114,7 @@ impl Shard {
                 break;
             }
         }
+        reading.number = self.collections.readings.next_number(reading.used);
         DataWriter(&mut answer).make_part(has_more.then_some(reading.number));
         self.work = self.work.wrapping_add((answer.len() / super::ANSWER_BYTES_PER_WORK) as u32);
         self.scratch.answer = answer;

@@ -15,7 +15,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::Call;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Request, Response, Value};
+use ringlane_types::request::{Request, Value};
 use ringlane_types::time::Instant;
 
 /// What a shard keeps for the replicas of its collections.
@@ -173,7 +173,7 @@ impl Shard {
             self.collections.replication.has_changed = false;
             are_done = call.function.value_type() != ValueType::String
                 && call.function.access() == Access::Write
-                && matches!(self.call_collection(&request, &call, now), Response::Data(data) if !data.0.starts_with(b"-"));
+                && self.repeat(&request, &call, now);
             self.end_change();
             is_touched |= self.collections.replication.has_changed;
             if !are_done {

@@ -34,6 +34,13 @@ impl Bench {
         self.perform(key, Operation::Call(call))
     }
 
+    /// Asks with the latest ticket.
+    fn read_on(&mut self, key: &str) -> String {
+        let number = self.shard.collections.readings.last_number;
+        let ticket = ringlane_types::data::NextPart { number, holder: None }.arguments();
+        self.perform(key, Operation::Call(Call::new(Function::ReadOn, Arguments(&ticket))))
+    }
+
     fn perform(&mut self, key: &str, operation: Operation<'_>) -> String {
         let hash = self.shard.hash_key(key.as_bytes());
         let request = Request { key: key.as_bytes(), hash, operation };
@@ -221,9 +228,9 @@ fn a_reading_keeps_a_removed_collection_until_its_client_has_stopped() {
         bench.shard.maintain(bench.now, 8);
     }
     bench.shard.check_invariants();
-    assert!(bench.ask("list", Function::ReadOn, &["1"]).ends_with(&long));
+    assert!(bench.read_on("list").ends_with(&long));
     bench.shard.sweep_fields(bench.now.after(Duration::from_secs(60)), |_| false);
-    assert_eq!(bench.ask("list", Function::ReadOn, &["1"]), "Miss");
+    assert_eq!(bench.read_on("list"), "Miss");
     bench.shard.flush(Databases::ALL);
     while bench.shard.maintain(bench.now, 1000) {}
     assert_eq!(bench.shard.gauges().chunk_bytes, 0);
@@ -331,7 +338,7 @@ fn a_page_can_be_taken_from_a_collection_that_is_being_sent() {
     bench.ask("list", Function::LRange, &["0", "-1"]);
     assert!(!bench.shard.collections.readings.are_none());
     assert!(bench.shard.changing(|shard| shard.take_page(bench.now)));
-    assert_eq!(bench.ask("list", Function::ReadOn, &["1"]), "Miss");
+    assert_eq!(bench.read_on("list"), "Miss");
     bench.shard.check_invariants();
 }
 

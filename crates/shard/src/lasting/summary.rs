@@ -17,6 +17,7 @@ impl Shard {
         }
         self.begin_change();
         self.end_save();
+        while self.advance_backlogs(now) {}
         self.run_deferred_free();
         self.free_removed(&mut { u32::MAX });
         let pages = 0..self.ledger().get(Word::Touched) as u32;

@@ -1,0 +1,331 @@
+//! Searches and removals that take many turns, in a shard with records.
+//!
+//! Nothing is locked in a cluster, and a replica cannot make its coordinator wait for seconds. So such a command takes
+//! place at once in all but its elements: the record gets its version, the journal the command, and replicas can be
+//! sent it. The work goes into the *backlog* of its collection, and is done a slice in each turn. What replicas are
+//! told to repeat meanwhile lines up behind it.
+//!
+//! Whoever needs the elements [finishes](Shard::finish_backlog) the backlog first, so nobody ever sees a part of it.
+//! That is a long turn, which callers avoid by waiting while the key [is busy](Shard::is_busy).
+//!
+//! The client is given a ticket, as for the next part of a long answer, and asks with it until the answer is there.
+//!
+//! Refused: several short writes in place of one, of which a failure would leave some.
+
+use std::collections::VecDeque;
+
+use super::{FIRST_ANSWER_BYTES, LongCall};
+use crate::Shard;
+use crate::item::{self, Head};
+use crate::record::naming;
+use ringlane_collections::Pace;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::command::Access;
+use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{Allowance, NEEDS_SLICES, Request, Response};
+use ringlane_types::time::Instant;
+
+/// Work of a turn, and what a slice counts at least.
+const WORK_MAX: u32 = 192;
+const SLICE_WORK: u32 = 2;
+/// So many collections take turns. The others have not begun, and so hold nothing but their commands.
+const BEGUN_MAX: usize = 8;
+/// What the commands of all backlogs may take. Beyond it clients are refused, and a replica copies the collection.
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// The same of answers that nobody has asked for yet. Beyond it the oldest are lost.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// What a command or an answer counts besides its bytes.
+const OVERHEAD_BYTES: usize = 256;
+
+const TOO_MANY: &[u8] = b"-OOM too many long commands are at work: try again\r\n";
+
+/// The backlogs of a shard.
+#[derive(Default)]
+pub(crate) struct Backlogs {
+    all: VecDeque<Backlog>,
+    /// Answers by their tickets, the oldest first, and what they count.
+    answers: VecDeque<(u64, Vec<u8>)>,
+    answer_bytes: usize,
+}
+
+/// What is still to be done to one collection.
+struct Backlog {
+    key: Vec<u8>,
+    hash: KeyHash,
+    chain: u32,
+    calls: VecDeque<Queued>,
+    /// What they count.
+    bytes: usize,
+    /// How far the first one has come.
+    long: LongCall,
+}
+
+struct Queued {
+    function: Function,
+    arguments: Vec<u8>,
+    /// The version that the elements have before it, unless it follows another command of the same write.
+    base: Option<u64>,
+    /// By which its answer is asked for, if it is.
+    ticket: Option<u64>,
+}
+
+impl Backlogs {
+    #[inline]
+    pub(crate) fn are_none(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Forgets that of a collection that is being freed.
+    pub(crate) fn forget(&mut self, chain: u32) {
+        self.all.retain(|backlog| backlog.chain != chain);
+    }
+
+    pub(super) fn forget_all(&mut self) {
+        self.all.clear();
+    }
+
+    fn are_full(&self) -> bool {
+        self.all.iter().map(|backlog| backlog.bytes).sum::<usize>() > QUEUED_BYTES_MAX
+    }
+
+    fn keep_answer(&mut self, ticket: u64, answer: Vec<u8>) {
+        while self.answer_bytes > ANSWER_BYTES_MAX {
+            self.take_answer(0);
+        }
+        self.answer_bytes += OVERHEAD_BYTES + answer.len();
+        self.answers.push_back((ticket, answer));
+    }
+
+    fn take_answer(&mut self, at: usize) -> Vec<u8> {
+        let (_, answer) = self.answers.remove(at).expect("it is counted");
+        self.answer_bytes -= OVERHEAD_BYTES + answer.len();
+        answer
+    }
+}
+
+/// Whether a command goes into a backlog if it is long. None of these needs more memory than for one element.
+fn may_be_queued(function: Function) -> bool {
+    use Function::*;
+    matches!(
+        function,
+        LPos | LRem | LInsert | LTrim | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex
+    )
+}
+
+/// Whether it can be answered in parts.
+fn may_have_parts(function: Function) -> bool {
+    use Function::*;
+    matches!(function, LRange | SMembers | HGetAll | HKeys | HVals)
+        || matches!(function, ZRange | ZRangeByScore | ZRangeByLex)
+        || matches!(function, ZRevRange | ZRevRangeByScore | ZRevRangeByLex)
+}
+
+impl LongCall {
+    /// Prepares for a command on a large collection with replicas, which has a limited allowance.
+    pub(super) fn suit_record(&mut self, call: &Call<'_>) {
+        let is_put_off = may_have_parts(call.function) && !call.allowance.has_time();
+        if is_put_off || may_be_queued(call.function) {
+            self.pace = Pace::IfShort;
+        }
+        self.sends_parts = call.allowance == Allowance::IN_PARTS;
+    }
+}
+
+impl Shard {
+    /// Runs a command on a collection with replicas.
+    #[inline(never)]
+    pub(crate) fn call_on_record(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
+        let (allowance, is_alone) = (call.allowance, self.collections.lent.is_none());
+        let may_come_again = is_alone && allowance.is_limited() && !allowance.has_time();
+        if may_come_again && self.is_busy(request.key, request.hash) {
+            self.collections.replication.note_call(false, false);
+            let value_bytes = FIRST_ANSWER_BYTES | NEEDS_SLICES;
+            return Response::OverAllowance { value_bytes, request: &[] };
+        }
+        self.finish_backlog(request.key, request.hash, now);
+        if !(is_alone && allowance.has_time() && may_be_queued(call.function)) {
+            return self.call_collection(request, call, now);
+        }
+        match self.call_collection(request, call, now) {
+            Response::OverAllowance { .. } => {}
+            Response::Data(_) => return Response::Data(Data(&self.scratch.answer)),
+            Response::WrongType => return Response::WrongType,
+            _ => return Response::OutOfMemory,
+        }
+        if self.collections.backlogs.are_full() {
+            return Response::Data(Data(TOO_MANY));
+        }
+        let ticket = self.collections.readings.next_number(now);
+        assert!(self.enqueue(request, call, Some(ticket)), "only a large collection takes long");
+        self.answer_later(ticket)
+    }
+
+    /// Repeats a command of another replica, now or in the backlog. False if that has failed.
+    pub(super) fn repeat(&mut self, request: &Request<'_>, call: &Call<'_>, now: Instant) -> bool {
+        if self.is_busy(request.key, request.hash) {
+            return !self.collections.backlogs.are_full() && self.enqueue(request, call, None);
+        }
+        let allowance =
+            if may_be_queued(call.function) { Allowance::IN_SLICES } else { Allowance::FULL };
+        match self.call_collection(request, &Call { allowance, ..*call }, now) {
+            Response::Data(data) => !data.is_error(),
+            Response::OverAllowance { .. } => self.enqueue(request, call, None),
+            _ => false,
+        }
+    }
+
+    /// Has a command take place in all but its elements. False if the key has no large collection of its type.
+    fn enqueue(&mut self, request: &Request<'_>, call: &Call<'_>, ticket: Option<u64>) -> bool {
+        let Some((_, head)) = self.find_any(request.key, request.hash) else { return false };
+        let is_fit = self.type_of(&head) == call.function.value_type();
+        let Some(chain) = head.chain(self.slab.memory()).filter(|_| is_fit) else { return false };
+        let all = &mut self.collections.backlogs.all;
+        let at = all.iter().position(|it| it.chain == chain).unwrap_or_else(|| {
+            let (key, hash, long) = (request.key.to_vec(), request.hash, LongCall::sliced());
+            let bytes = OVERHEAD_BYTES + key.len();
+            all.push_back(Backlog { key, hash, chain, calls: VecDeque::new(), bytes, long });
+            all.len() - 1
+        });
+        let (function, arguments) = (call.function, call.arguments.0.to_vec());
+        let base = Some(head.version).filter(|version| *version != self.next_cas);
+        all[at].bytes += OVERHEAD_BYTES + arguments.len();
+        all[at].calls.push_back(Queued { function, arguments, base, ticket });
+        let writes = function.access() != Access::Read;
+        self.collections.replication.note_call(writes, false);
+        if writes {
+            self.begin_change();
+            self.count_changes(1);
+            item::set_version(self.slab.memory_mut(), head.item, self.next_cas);
+            let call = Call::new(function, call.arguments);
+            self.journal_amendment(request, Some(call), Some(head.version));
+        }
+        true
+    }
+
+    /// An empty part, behind which `ticket` asks again.
+    fn answer_later(&mut self, ticket: u64) -> Response<'_> {
+        self.scratch.answer.clear();
+        DataWriter(&mut self.scratch.answer).make_part(Some(ticket));
+        Response::Data(Data(&self.scratch.answer))
+    }
+
+    /// The answer to the command with this ticket, as far as there is one; a miss if it is lost.
+    pub(super) fn answer_queued(&mut self, ticket: u64) -> Response<'_> {
+        let backlogs = &mut self.collections.backlogs;
+        if let Some(at) = backlogs.answers.iter().position(|(other, _)| *other == ticket) {
+            self.scratch.answer = backlogs.take_answer(at);
+            return Response::Data(Data(&self.scratch.answer));
+        }
+        // Only replicas line up behind others.
+        match backlogs.all.iter().any(|backlog| backlog.calls[0].ticket == Some(ticket)) {
+            true => self.answer_later(ticket),
+            false => Response::Miss,
+        }
+    }
+
+    /// Whether any collection has a backlog.
+    #[inline]
+    pub fn has_backlogs(&self) -> bool {
+        !self.collections.backlogs.are_none()
+    }
+
+    /// Whether the collection of this key has one.
+    #[inline]
+    pub fn is_busy(&self, key: &[u8], hash: KeyHash) -> bool {
+        self.has_backlogs() && self.place_of_backlog(key, hash).is_some()
+    }
+
+    fn place_of_backlog(&self, key: &[u8], hash: KeyHash) -> Option<usize> {
+        let chain = self.find_any(key, hash)?.1.chain(self.slab.memory())?;
+        self.collections.backlogs.all.iter().position(|backlog| backlog.chain == chain)
+    }
+
+    /// Does all that is left of the backlog of a key, if it has one.
+    #[inline]
+    pub(crate) fn finish_backlog(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
+        while self.has_backlogs()
+            && let Some(at) = self.place_of_backlog(key, hash)
+        {
+            self.advance_backlog(at, now);
+        }
+    }
+
+    /// Does a turn's share of the backlogs. True if there is more.
+    #[inline]
+    pub fn advance_backlogs(&mut self, now: Instant) -> bool {
+        let work = self.work;
+        while self.has_backlogs() && self.work.wrapping_sub(work) < WORK_MAX {
+            self.advance_backlog(0, now);
+        }
+        self.has_backlogs()
+    }
+
+    /// Does a slice of one, which then lets some others go first.
+    #[cold]
+    fn advance_backlog(&mut self, at: usize, now: Instant) {
+        let mut backlog = self.collections.backlogs.all.remove(at).expect("the caller has seen it");
+        let next_cas = self.next_cas;
+        self.work = self.work.wrapping_add(SLICE_WORK);
+        self.changing(|shard| {
+            if shard.run_queued(&mut backlog, now) {
+                let all = &mut shard.collections.backlogs.all;
+                all.insert(all.len().min(BEGUN_MAX - 1), backlog);
+            }
+        });
+        self.next_cas = next_cas;
+    }
+
+    /// Runs a slice of the first command of a backlog. False if that was the end of the backlog.
+    fn run_queued(&mut self, backlog: &mut Backlog, now: Instant) -> bool {
+        let Backlog { key, hash, chain, calls, bytes, long } = backlog;
+        let request = &naming((key, *hash));
+        let is_it = |(_, head): &(_, Head)| {
+            head.chain(self.slab.memory()) == Some(*chain) && self.is_alive(head, now)
+        };
+        let Some((entry, head)) = self.find_any(key, *hash).filter(is_it) else { return false };
+        let call = Call::new(calls[0].function, Arguments(&calls[0].arguments));
+        let mut collection = self.take_collection(Some(head), self.type_of(&head));
+        long.begin_slice(true, now, &mut self.scratch.answer);
+        let has_changed = self.run_slice(&call, Some(head), &mut collection, long, now);
+        let has_elements = collection.count() > 0;
+        // Without elements it becomes a tombstone of this version, on every replica.
+        self.next_cas = head.version;
+        self.return_collection(request, Some((entry, head)), collection, has_changed, now);
+        self.drain_inline(now);
+        long.end_slice(true, has_changed, &mut self.scratch.answer);
+        if long.progress.is_paused() && has_elements {
+            return true;
+        }
+        if long.progress.is_paused() {
+            // The last slice of a removal may find nothing left to do.
+            long.begin_slice(true, now, &mut self.scratch.answer);
+        }
+        let is_touched = std::mem::replace(long, LongCall::sliced()).has_changed;
+        let done = calls.pop_front().expect("it has been run");
+        *bytes -= OVERHEAD_BYTES + done.arguments.len();
+        if Data(&self.scratch.answer).is_error() && done.function.access() != Access::Read {
+            self.give_up_backlog(request, done.base.filter(|_| !is_touched), now);
+            return false;
+        }
+        if let Some(ticket) = done.ticket {
+            self.collections.backlogs.keep_answer(ticket, self.scratch.answer.clone());
+        }
+        has_elements && !calls.is_empty()
+    }
+
+    /// A command has found no memory, so the elements will never be those of the record's version. If they are still
+    /// those of version `base`, the record gets that back; else it is lost, as by eviction.
+    fn give_up_backlog(&mut self, request: &Request<'_>, base: Option<u64>, now: Instant) {
+        let Some((base, (_, head))) = base.zip(self.find_any(request.key, request.hash)) else {
+            return self.remove_record(request.key, request.hash);
+        };
+        self.note_replica(request.key, request.hash, now);
+        item::set_version(self.slab.memory_mut(), head.item, base);
+    }
+}
