@@ -37,6 +37,11 @@ pub enum Happening {
         node: NodeKey,
         address: SocketAddr,
     },
+    /// A client asks for the next part of an answer.
+    ReadOn {
+        asker: ringlane_cluster::coordinator::ClientRef,
+        next: ringlane_types::data::NextPart,
+    },
     Wake,
     Restart,
     /// A node that is restarted has had its time to leave.

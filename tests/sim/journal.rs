@@ -17,6 +17,8 @@ pub enum Entry {
     Record(KeyBuf, Option<RecordBuf>),
     Flush(Databases, Version),
     Clear,
+    /// In the place of records, what a real shard has written.
+    Saved(crate::disk::Saved),
     Mark(Box<Provenance>),
 }
 
@@ -36,13 +38,18 @@ impl Journal {
         })
     }
 
+    pub fn saved(&self) -> Vec<&crate::disk::Saved> {
+        let all = self.valid().iter();
+        all.filter_map(|it| if let Entry::Saved(saved) = it { Some(saved) } else { None }).collect()
+    }
+
     pub fn replay(&self, store: &mut dyn ReplicaStore, now: Instant) {
         let mut records = BTreeMap::new();
         for entry in self.valid() {
             match entry {
                 Entry::Record(key, record) => _ = records.insert(key, record),
                 Entry::Flush(databases, version) => store.flush(*databases, *version),
-                Entry::Clear | Entry::Mark(_) => {}
+                Entry::Clear | Entry::Mark(_) | Entry::Saved(_) => {}
             }
         }
         for (key, record) in records {

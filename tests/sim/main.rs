@@ -19,6 +19,7 @@
 mod agenda;
 mod checks;
 mod collections;
+mod disk;
 mod journal;
 mod network;
 mod node;
@@ -187,6 +188,7 @@ fn one_seed() {
         return;
     };
     let mut options = match setting("RINGLANE_SIM_COLLECTIONS") {
+        Some(2) => collections::with_long_elements(seed),
         Some(_) => collections::with_collections(seed),
         None => Options::of_seed(seed),
     };

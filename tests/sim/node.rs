@@ -268,7 +268,9 @@ impl Node {
             .map(|core| {
                 let settings = CoordinatorSettings { core, ..coordinator.clone() };
                 let shard = shards.map(|memory_bytes| {
-                    let config = ShardConfig { memory_bytes, ..ShardConfig::tiny() };
+                    let item_bytes_max = (memory_bytes / 16) as u32;
+                    let config =
+                        ShardConfig { memory_bytes, item_bytes_max, ..ShardConfig::tiny() };
                     (config, secret.clone(), core, core_count)
                 });
                 let store = SimStore::new(shard, sabotage);
@@ -348,6 +350,7 @@ impl Node {
         let Core { coordinator, store } = &mut self.cores[core as usize];
         let mut turn = Turn { now: time, store, effects: &mut effects };
         call(coordinator, &mut turn);
+        store.end_turn(time);
         let settled = effects.settled;
         wants.frames.extend(effects.sealed());
         if let Some(epoch) = settled {

@@ -8,6 +8,8 @@ use ringlane_cluster::quorum::Replication;
 use ringlane_ring::RingHash;
 use ringlane_types::key::Databases;
 
+use crate::workload::Shape;
+
 /// A rule broken on purpose, to see that it is found out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
@@ -47,6 +49,12 @@ pub enum Sabotage {
     AmendTwice,
     /// It is sent SPOP instead of what was drawn.
     LeaveChanceToReplicas,
+    /// It skips searches and removals in amendments.
+    SkipRemovals,
+    /// Each part of a long answer shows the collection as it is by then.
+    RereadParts,
+    /// A shard loads its snapshot and not its log.
+    SkipLog,
     /// It keeps only the first piece of a collection.
     SkipPieces,
 }
@@ -86,8 +94,13 @@ pub struct Options {
     pub forgets_early: bool,
     /// Whether clients ask for transactions, and for single keys of those.
     pub transactions: bool,
-    /// Whether they work on lists and sets instead, which takes real shards.
+    /// Whether they work on collections instead, which takes real shards.
     pub collections: bool,
+    /// On which types, and whether elements are so long that commands take several turns.
+    pub shapes: &'static [Shape],
+    pub long_elements: bool,
+    /// Whether those shards, if they keep their data, also keep their memory.
+    pub keeps_memory: bool,
     /// Whether operators keep raising the quorums and taking that back.
     pub changes_quorums: bool,
     /// Whether nodes start again with data of their former process, and the power fails now and then.
@@ -124,12 +137,24 @@ impl Options {
             forgets_early: random.random_range(0..6) == 0,
             transactions: false,
             collections: false,
+            shapes: &Shape::ALL[[0..2, 2..4, 0..4][seed as usize / 2 % 3].clone()],
+            long_elements: false,
+            keeps_memory: seed.is_multiple_of(2),
             changes_quorums: false,
             keeps_data: false,
             keeps_hints: true,
             compare_every: Duration::from_secs(2),
             sabotage: None,
             trace: false,
+        }
+    }
+
+    /// The memory of a real shard. A collection that grows passes through all classes, and none may be evicted.
+    pub fn shard_bytes(&self) -> u64 {
+        match (self.collections, self.long_elements) {
+            (false, _) => 1 << 20,
+            (true, false) => 16 << 20,
+            (true, true) => 64 << 20,
         }
     }
 
@@ -155,6 +180,11 @@ pub struct Figures {
     pub transactions: u64,
     /// Those that were refused after they had begun.
     pub undone: u64,
+    pub answered_in_parts: u64,
+    /// Commands that went into a backlog.
+    pub answered_later: u64,
+    /// Cores that have taken over their memory.
+    pub warm_starts: u64,
     pub collections_copied: u64,
     pub crashes: u64,
     /// Those while another node was dead, and replaced.
@@ -199,6 +229,9 @@ impl Figures {
         self.unclear += other.unclear;
         self.transactions += other.transactions;
         self.undone += other.undone;
+        self.answered_in_parts += other.answered_in_parts;
+        self.answered_later += other.answered_later;
+        self.warm_starts += other.warm_starts;
         self.collections_copied += other.collections_copied;
         self.crashes += other.crashes;
         self.crashes_beyond += other.crashes_beyond;

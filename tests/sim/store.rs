@@ -19,7 +19,10 @@ use std::rc::Rc;
 use crate::journal::{Entry, Journal};
 use crate::options::Sabotage;
 
+mod turns;
+
 pub struct SimStore {
+    turns: turns::Turns,
     kind: Kind,
     sabotage: Option<Sabotage>,
     /// If its node keeps its data.
@@ -45,7 +48,7 @@ impl SimStore {
                 Kind::Shard(Box::new(shard))
             }
         };
-        Self { kind, sabotage, journal: None }
+        Self { turns: <_>::default(), kind, sabotage, journal: None }
     }
 
     /// Saves the provenance of its records.
@@ -60,7 +63,7 @@ impl SimStore {
     }
 
     fn note_record(&mut self, key: Key<'_>, now: Instant) {
-        if self.journal.is_some() {
+        if self.journal.is_some() && self.turns.disk.is_none() {
             let record = self.read(key, now).map(|record| RecordBuf::copied(&record));
             self.note(Entry::Record(key.into(), record));
         }
@@ -100,6 +103,12 @@ impl SimStore {
             Some(Sabotage::IgnoreBases) => {
                 let held = self.read(key, now).map_or(amendment.base, |held| held.version);
                 bytes[..8].copy_from_slice(&held.0.to_le_bytes());
+            }
+            Some(Sabotage::SkipRemovals) => {
+                use ringlane_types::call::Function::{HDel, LRem, ZRemRangeByScore};
+                bytes.truncate(9);
+                let kept = |it: &Call<'_>| !matches!(it.function, HDel | LRem | ZRemRangeByScore);
+                amendment.calls().filter(kept).for_each(|it| SentAmendment::add_call(&it, bytes));
             }
             Some(Sabotage::AmendTwice) if record.version.0.is_multiple_of(5) => {
                 amendment.calls().for_each(|call| SentAmendment::add_call(&call, bytes));
@@ -169,7 +178,7 @@ impl ReplicaStore for SimStore {
         now: Instant,
         response: &mut Vec<u8>,
     ) {
-        self.with(|store| store.execute(request, version, now, response));
+        self.execute_in_time(request, version, now, response);
         if version != Version::NONE {
             self.note_record(request.full_key(), now);
         }
@@ -226,6 +235,9 @@ impl ReplicaStore for SimStore {
 
     fn clear(&mut self) {
         self.with(|store| store.clear());
+        if let (Kind::Shard(shard), Some(disk)) = (&mut self.kind, &mut self.turns.disk) {
+            disk.abandon_snapshot(shard);
+        }
         self.note(Entry::Clear);
     }
 
@@ -235,6 +247,14 @@ impl ReplicaStore for SimStore {
             return true;
         }
         self.with(|store| store.add_effect(call, amendment))
+    }
+
+    fn has_backlogs(&self) -> bool {
+        matches!(&self.kind, Kind::Shard(shard) if shard.has_backlogs())
+    }
+
+    fn is_busy(&self, key: Key<'_>) -> bool {
+        matches!(&self.kind, Kind::Shard(shard) if shard.is_busy(key.bytes, shard.hash_key(key)))
     }
 
     fn has_begun_anew(&self) -> bool {

@@ -19,7 +19,7 @@ use crate::node::Answer;
 mod collections;
 mod transactions;
 
-pub use collections::{Command, TRANSACTION_BYTES_MAX, numbers_in};
+pub use collections::{Command, Shape, TRANSACTION_BYTES_MAX, numbers_in};
 use transactions::{Counting, Pairs};
 
 /// A client's request that has not been answered.
@@ -119,6 +119,8 @@ pub struct Workload {
     pub transactions: u64,
     pub collections: BTreeMap<String, collections::Collection>,
     pub has_collections: bool,
+    pub shapes: &'static [Shape],
+    pub has_long_elements: bool,
     /// Transactions on them that were refused after they had begun.
     pub undone: u64,
     pub databases: u8,
@@ -154,6 +156,8 @@ impl Workload {
             transactions: 0,
             collections: BTreeMap::new(),
             has_collections: false,
+            shapes: &Shape::ALL,
+            has_long_elements: false,
             undone: 0,
             databases: 1,
             keys: random.random_range(1..12),

@@ -14,7 +14,7 @@ use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer};
 use ringlane_cluster::message::{Message, Messages};
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Allowance, Consistency, Request};
+use ringlane_types::request::{Allowance, Consistency, NEEDS_SLICES, Request};
 use ringlane_types::time::Instant;
 
 use crate::agenda::{Due, Happening};
@@ -26,6 +26,7 @@ use crate::workload::{Kind, Workload};
 mod copies;
 mod faults;
 mod outages;
+mod parts;
 mod restarts;
 mod size;
 mod starting;
@@ -54,6 +55,8 @@ pub struct World {
     requests: u32,
     /// Request number of each client's question.
     asked: Vec<(u32, usize)>,
+    /// Those that were made again with time, by client and request number.
+    following: std::collections::BTreeMap<(usize, u32), parts::Following>,
     fault_at: Instant,
     figures: Figures,
     broken: Option<String>,
@@ -89,6 +92,7 @@ impl World {
         }
         workload.has_transactions = options.transactions;
         (workload.has_collections, workload.databases) = (options.collections, options.databases);
+        (workload.shapes, workload.has_long_elements) = (options.shapes, options.long_elements);
         if options.leases {
             workload.read_mostly();
         }
@@ -106,6 +110,7 @@ impl World {
             number: 0,
             workload,
             requests: 0,
+            following: <_>::default(),
             figures: Figures::default(),
             broken: None,
             sought: None,
@@ -342,6 +347,7 @@ impl World {
                 self.frame(at, from, from_boot, core, &bytes);
             }
             Happening::LinkUp { node, boot } => self.link_up(at, node, boot),
+            Happening::ReadOn { asker, next } => self.read_on(at, asker, next),
             Happening::PeerBuffer { core, peer } => {
                 self.nodes[at].full.remove(&(core, peer));
                 self.on(at, |this, now, linked, wants| {
@@ -457,7 +463,8 @@ impl World {
         };
         self.trace(|| format!("client {client} asks n{at}: {:?} {}", owned.kind, owned.key));
         let limited = self.options.limited_reads && self.requests.is_multiple_of(2);
-        let allowance = if limited { Allowance(0) } else { Allowance::FULL };
+        let usual = if self.options.long_elements { Allowance(1 << 20) } else { Allowance::FULL };
+        let allowance = if limited { Allowance(0) } else { usual };
         let secret = self.nodes[at].hash_secret.clone();
         let key = owned.place(self.options.databases);
         self.hand(at, asker, &owned.request(&key, &secret).with_allowance(allowance));
@@ -490,8 +497,14 @@ impl World {
             self.broken.get_or_insert("a read came back with another hash".into());
         }
         self.figures.put_off += 1;
+        let mut allowance = Allowance(value_bytes);
+        if value_bytes >= NEEDS_SLICES {
+            let asked = (asker.connection as usize, asker.generation);
+            self.following.insert(asked, (request.full_key().into(), None));
+            allowance = Allowance::IN_PARTS;
+        }
         if self.nodes[at].running {
-            self.hand(at, asker, &request.with_allowance(Allowance(value_bytes)));
+            self.hand(at, asker, &request.with_allowance(allowance));
         }
     }
 
@@ -508,6 +521,7 @@ impl World {
         if let Answer::Over(value_bytes, request) = answer {
             return self.make_again(asker, *value_bytes, request);
         }
+        let Some(answer) = &self.gather_parts(asker, answer) else { return };
         self.asked[client].0 = 0;
         if let Err(why) = self.workload.answered(client, answer, self.now) {
             self.broken.get_or_insert(why);

@@ -1,10 +1,10 @@
-//! Queues and sets that grow beyond the packed form and shrink to nothing, again and again. Each element is added
-//! once, so whatever is lost, doubled or out of order shows.
+//! Queues, sets, hashes and sorted sets that grow beyond the packed form and shrink to nothing, again and again. Each
+//! element is added once, so whatever is lost, doubled or out of order shows.
 
 use std::collections::BTreeMap;
 
 use rand::RngExt;
-use ringlane_types::call::{Arguments, Function};
+use ringlane_types::call::Function;
 use ringlane_types::data::{Data, DataItem};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::Response;
@@ -12,12 +12,17 @@ use ringlane_types::time::Instant;
 use ringlane_types::transaction::{Role, TransactionOutcome, TransactionStep, answers_in};
 
 use super::{Asked, Kind, Owned, Workload};
+use crate::checks::Counter;
 use crate::node::Answer;
 
-/// Twenty of them are more than a packed collection holds.
-const ELEMENT_BYTES: usize = 100;
-/// A collection grows to about this many.
+mod commands;
+
+use commands::COUNTED;
+pub use commands::{Command, Shape, numbers_in};
+
+/// A collection grows to about this many elements, or long ones.
 const LENGTH_MAX: usize = 100;
+const LONG_LENGTH_MAX: usize = 50;
 /// Bytes of a transaction's answers beyond which it is undone.
 pub const TRANSACTION_BYTES_MAX: usize = 24 << 10;
 
@@ -28,6 +33,20 @@ struct Element {
     /// When adding it was acknowledged, and when taking it.
     added: Option<Instant>,
     taken: Option<Instant>,
+    /// How many commands that were, or may have been, performed remove it; and since when it is known to be gone.
+    removals: u32,
+    removed: Option<Instant>,
+}
+
+impl Element {
+    fn is_gone_at(&self, time: Instant) -> bool {
+        self.taken.into_iter().chain(self.removed).any(|at| at < time)
+    }
+
+    /// Whether it was there at `time`, and nobody is known to have taken it since.
+    fn was_there_at(&self, time: Instant) -> bool {
+        self.added.is_some_and(|at| at < time) && self.taken.is_none()
+    }
 }
 
 /// Everything clients did to one collection.
@@ -37,68 +56,64 @@ pub struct Collection {
     /// How many elements requests may have taken that are not answered, or whose outcome is unknown.
     may_be_taken: usize,
     is_shrinking: bool,
-}
-
-/// What is asked of one.
-#[derive(Clone, Debug)]
-pub enum Command {
-    Add(String, Vec<u64>),
-    Take(String, usize),
-    Show(String),
-}
-
-fn is_queue(key: &str) -> bool {
-    key.contains("queue")
-}
-
-impl Command {
-    pub fn owned(&self) -> Owned {
-        let (key, functions, arguments) = match self {
-            Self::Add(key, numbers) => {
-                let elements = numbers.iter().map(|it| format!("{it:0ELEMENT_BYTES$}"));
-                (key, [Function::SAdd, Function::RPush], elements.collect())
-            }
-            Self::Take(key, count) => {
-                (key, [Function::SPop, Function::LPop], vec![count.to_string()])
-            }
-            Self::Show(key) => {
-                let all = ["0", "-1"].into_iter().filter(|_| is_queue(key)).map(String::from);
-                (key, [Function::SMembers, Function::LRange], all.collect())
-            }
-        };
-        let mut value = Vec::new();
-        arguments.iter().for_each(|it| Arguments::push(&mut value, it.as_bytes()));
-        Owned { key: key.clone(), value, kind: Kind::Call(functions[usize::from(is_queue(key))]) }
-    }
-
-    fn key(&self) -> &String {
-        let (Self::Add(key, _) | Self::Take(key, _) | Self::Show(key)) = self;
-        key
-    }
-}
-
-/// The elements in an answer.
-pub fn numbers_in(data: &[u8]) -> Vec<u64> {
-    let number = |item| match item {
-        DataItem::Bytes(bytes) => str::from_utf8(bytes).ok()?.parse().ok().or(Some(u64::MAX)),
-        _ => None,
-    };
-    Data(data).filter_map(number).collect()
+    /// What a read has shown last, and nobody has been asked to remove since.
+    shown: Vec<u64>,
+    counter: Counter,
 }
 
 impl Collection {
-    fn take(&mut self, numbers: &[u64], now: Instant) -> Result<(), String> {
+    fn take(&mut self, numbers: &[u64], (began, now): (Instant, Instant)) -> Result<(), String> {
         for number in numbers {
             let element = self.elements.get_mut(number).ok_or(format!("nobody added {number}"))?;
-            if element.taken.replace(now).is_some() {
+            if element.is_gone_at(began) || element.taken.replace(now).is_some() {
                 return Err(format!("{number} is taken twice"));
             }
         }
         Ok(())
     }
 
-    /// Whether a read that `began` then may show `numbers`; in their order if it `is_queue`.
-    fn may_show(&self, numbers: &[u64], is_queue: bool, began: Instant) -> Result<(), String> {
+    /// A removal of `numbers` has found `count` of them.
+    fn remove(
+        &mut self,
+        (numbers, count): (&[u64], usize),
+        (began, now): (Instant, Instant),
+    ) -> Result<(), String> {
+        let (mut least, mut most) = (0usize, 0);
+        for number in numbers {
+            let Some(element) = self.elements.get_mut(number) else { continue };
+            least += usize::from(element.was_there_at(began) && element.removals == 1);
+            most += usize::from(!element.is_gone_at(began));
+            if element.added.is_some_and(|at| at < began) {
+                element.removed.get_or_insert(now);
+            }
+        }
+        let possible = least.saturating_sub(self.may_be_taken)..=most;
+        possible.contains(&count).then_some(()).ok_or(format!("{count} found, not {possible:?}"))
+    }
+
+    /// Whether a search that `began` then may find an element, or miss it.
+    fn may_find(&self, number: u64, is_found: bool, began: Instant) -> Result<(), String> {
+        let element = &self.elements[&number];
+        let is_there = element.was_there_at(began) && element.removals == 0;
+        match is_found {
+            true if element.is_gone_at(began) => Err(format!("{number} is found after it went")),
+            false if is_there && self.may_be_taken == 0 => Err(format!("{number} is not found")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a read at these times may show `numbers`, in this order.
+    fn may_show(
+        &self,
+        (numbers, shape): (&[u64], Shape),
+        (began, now): (Instant, Instant),
+    ) -> Result<(), String> {
+        if numbers.contains(&u64::MAX) || shape == Shape::Ranking && !numbers.is_sorted() {
+            return Err(format!("the answer contradicts itself: {numbers:?}"));
+        }
+        let counted = numbers.iter().find_map(|number| number.checked_sub(COUNTED));
+        self.counter.may_show(counted.unwrap_or(0), began, now)?;
+        let (numbers, is_queue) = (numbers.iter().filter(|it| **it < COUNTED), shape.is_ordered());
         let mut shown = BTreeMap::new();
         let mut latest_asked = Instant::default();
         for number in numbers {
@@ -106,7 +121,7 @@ impl Collection {
             if shown.insert(number, element).is_some() {
                 return Err(format!("{number} is there twice"));
             }
-            if element.taken.is_some_and(|at| at < began) {
+            if element.is_gone_at(began) {
                 return Err(format!("{number} is there after it was taken"));
             }
             if is_queue && element.added.is_some_and(|at| at < latest_asked) {
@@ -115,9 +130,7 @@ impl Collection {
             latest_asked = latest_asked.max(element.asked);
         }
         let is_missing = |(number, element): &(&u64, &Element)| {
-            element.added.is_some_and(|at| at < began)
-                && element.taken.is_none()
-                && !shown.contains_key(number)
+            element.was_there_at(began) && element.removals == 0 && !shown.contains_key(number)
         };
         let missing: Vec<_> = self.elements.iter().filter(is_missing).collect();
         // A queue loses its oldest first.
@@ -137,7 +150,8 @@ impl Workload {
     /// What a client asks for next in a run with collections: one command, or a transaction of several.
     pub(super) fn ask_of_collections(&mut self, now: Instant) -> (Asked, Owned) {
         let number = self.random.random_range(0..self.keys.min(2));
-        let count = [1, 1, 1, 2, 5][self.random.random_range(0..5)];
+        let counts = if self.has_long_elements { [1, 1, 1, 1, 2] } else { [1, 1, 1, 2, 5] };
+        let count = counts[self.random.random_range(0..5)];
         let mut commands: Vec<_> = (0..count).map(|_| self.command(number, now)).collect();
         if count == 5 {
             // Their answers are too long if the collection is, and all is undone.
@@ -156,23 +170,56 @@ impl Workload {
     }
 
     fn command(&mut self, number: u32, now: Instant) -> Command {
-        let key = format!("{{c}}{}-{number}", ["queue", "set"][self.random.random_range(0..2)]);
+        let shape = self.shapes[self.random.random_range(0..self.shapes.len())];
+        let key = shape.key(self.has_long_elements, number);
         let collection = self.collections.entry(key.clone()).or_default();
         let count = self.random.random_range(1..12);
-        match self.random.random_range(0..8) {
+        let is_shrinking = collection.is_shrinking;
+        match self.random.random_range(0..10) {
             0..2 => Command::Show(key),
-            pick if (pick == 2) != collection.is_shrinking => {
+            // A hash that counts never ends.
+            8 if shape == Shape::Hash && self.kinds & 2 != 0 => {
+                collection.counter.ask(now);
+                Command::Count(key)
+            }
+            8 if shape == Shape::Queue && !collection.shown.is_empty() => {
+                let at = self.random.random_range(0..collection.shown.len());
+                Command::Find(key, collection.shown[at])
+            }
+            9 if shape == Shape::Ranking && is_shrinking => self.removal(key, 5 * count),
+            9 => self.removal(key, if shape == Shape::Queue { 1 } else { 2 }),
+            pick if (pick == 2) != is_shrinking && shape == Shape::Hash => self.removal(key, count),
+            pick if (pick == 2) != is_shrinking => {
                 collection.may_be_taken += count;
                 Command::Take(key, count)
             }
             _ => {
                 let numbers: Vec<_> = (self.next_value..).take(count).collect();
                 self.next_value += count as u64;
-                let element = |it: &u64| (*it, Element { asked: now, added: None, taken: None });
+                let (asked, added, taken, removals, removed) = (now, None, None, 0, None);
+                let element = |it: &u64| (*it, Element { asked, added, taken, removals, removed });
                 collection.elements.extend(numbers.iter().map(element));
                 Command::Add(key, numbers)
             }
         }
+    }
+
+    /// Removes up to `count` elements that a read has shown side by side, or reads if there are none.
+    fn removal(&mut self, key: String, count: usize) -> Command {
+        let Collection { shown, elements, .. } =
+            self.collections.get_mut(&key).expect("it is used");
+        let count = count.min(shown.len());
+        let first = self.random.random_range(0..=shown.len() - count);
+        let mut numbers = Vec::from_iter(shown.drain(first..first + count));
+        numbers.sort_unstable();
+        let Some((&first, &last)) = numbers.first().zip(numbers.last()) else {
+            return Command::Show(key);
+        };
+        if Shape::of(&key) == Shape::Ranking {
+            numbers = elements.range(first..=last).map(|it| *it.0).collect();
+        }
+        numbers.iter().for_each(|it| elements.get_mut(it).expect("it was shown").removals += 1);
+        Command::Remove(key, numbers)
     }
 
     /// Whether the answer to these commands agrees with everything acknowledged before.
@@ -206,12 +253,16 @@ impl Workload {
         &mut self,
         command: &Command,
         data: Option<&[u8]>,
-        (began, now): (Instant, Instant),
+        times @ (began, now): (Instant, Instant),
     ) -> Result<(), String> {
         let collection = self.collections.get_mut(command.key()).expect("asked");
         if let Some(error) = data.filter(|data| data.starts_with(b"-")) {
             return Err(String::from_utf8_lossy(error).into());
         }
+        let integer = match data.and_then(|data| Data(data).next()) {
+            Some(DataItem::Integer(number)) => Some(number as u64),
+            _ => None,
+        };
         match (command, data.map(numbers_in)) {
             (Command::Add(_, numbers), None) => {
                 collection.elements.retain(|number, _| !numbers.contains(number));
@@ -223,15 +274,33 @@ impl Workload {
             }
             (Command::Take(_, count), numbers) => {
                 collection.may_be_taken -= count;
-                collection.take(&numbers.unwrap_or_default(), now)?;
+                collection.take(&numbers.unwrap_or_default(), times)?;
             }
-            (Command::Show(key), Some(numbers)) => {
-                if numbers.is_empty() || numbers.len() > LENGTH_MAX {
+            (Command::Remove(_, numbers), None) => {
+                let named = collection.elements.iter_mut().filter(|it| numbers.contains(it.0));
+                named.for_each(|(_, element)| element.removals -= 1);
+            }
+            (Command::Remove(_, numbers), Some(_)) => {
+                collection.remove((numbers, integer.ok_or("no number")? as usize), times)?;
+            }
+            (Command::Find(_, number), Some(_)) => {
+                collection.may_find(*number, integer.is_some(), began)?;
+            }
+            (Command::Count(_), Some(_)) => {
+                let counted = integer.ok_or("no number")?;
+                collection.counter.acknowledge(counted, now)?;
+                collection.counter.may_show(counted, began, now)?;
+            }
+            (Command::Show(key), Some(mut numbers)) => {
+                collection.may_show((&numbers, Shape::of(key)), times)?;
+                numbers.retain(|number| *number < COUNTED);
+                let most = if self.has_long_elements { LONG_LENGTH_MAX } else { LENGTH_MAX };
+                if numbers.is_empty() || numbers.len() > most {
                     collection.is_shrinking = !numbers.is_empty();
                 }
-                collection.may_show(&numbers, is_queue(key), began)?;
+                collection.shown = numbers;
             }
-            (Command::Show(_), None) => {}
+            (Command::Find(..) | Command::Count(_) | Command::Show(_), None) => {}
         }
         Ok(())
     }
@@ -243,12 +312,12 @@ impl Workload {
         copies: &mut [Vec<u64>],
         now: Instant,
     ) -> Result<(), String> {
-        if !is_queue(key) {
+        if !Shape::of(key).is_ordered() {
             copies.iter_mut().for_each(|copy| copy.sort_unstable());
         }
         if copies.iter().any(|copy| *copy != copies[0]) {
             return Err(format!("the replicas of {key} have one version, and hold {copies:?}"));
         }
-        self.collections[key].may_show(&copies[0], is_queue(key), now)
+        self.collections[key].may_show((&copies[0], Shape::of(key)), (now, now))
     }
 }

@@ -104,6 +104,11 @@ impl World {
         journals.resize(self.nodes[at].cores.len(), Journal::default());
         self.trace(|| format!("n{at} loads {provenance:?}"));
         self.figures.restored += u64::from(provenance.is_some());
+        let lasting = self.options.keeps_memory.then(|| self.options.shard_bytes());
+        for (core, journal) in self.nodes[at].cores.iter_mut().zip(&journals) {
+            let is_warm = self.options.collections && core.store.load_shard(journal, lasting, now);
+            self.figures.warm_starts += u64::from(is_warm);
+        }
         self.on(at, |node, world_time, linked, wants| {
             for (core, journal) in (0..).zip(journals) {
                 node.on_core(core, world_time, linked, wants, |coordinator, turn| {

@@ -38,7 +38,10 @@ impl World {
         let boot =
             Boot(self.now.as_millis().max(self.nodes.get(at).map_or(0, |node| node.boot.0 + 1)));
         let seed = self.random.random();
-        let secret = Rc::new(HashSecret::of_seed(seed));
+        // Memory that outlives a process has its secret.
+        let former = self.nodes.get(at).filter(|_| self.options.keeps_data);
+        let former = former.filter(|_| self.options.collections && self.options.keeps_memory);
+        let secret = Rc::new(HashSecret::of_seed(former.map_or(seed, |it| it.hash_seed)));
         let mut node = Node::new(Parts {
             id: format!("n{at}"),
             boot,
@@ -60,19 +63,15 @@ impl World {
             coordinator: self.coordinator_settings(secret),
             seed,
             sabotage: self.options.sabotage,
-            // A collection that grows passes through all classes, and none may be evicted.
-            shards: self.options.shards.then_some(if self.options.collections {
-                8 << 20
-            } else {
-                1 << 20
-            }),
+            shards: self.options.shards.then(|| self.options.shard_bytes()),
         });
         if let Some(former) = self.nodes.get(at).filter(|_| self.options.keeps_data) {
             // Keys stay with the journals of their cores.
             node.hash_seed = former.hash_seed;
         }
+        let ended = self.nodes.get(at).map_or(self.now, |node| node.time(self.now));
         let former = self.nodes.get_mut(at).into_iter().flat_map(|node| &mut node.cores);
-        let journals = former.filter_map(|core| core.store.journal.take()).collect();
+        let journals = former.filter_map(|core| core.store.take_journal(ended)).collect();
         if at == self.nodes.len() {
             self.nodes.push(node);
             self.links.push(HashSet::new());

@@ -109,6 +109,8 @@ impl World {
 
     /// Whether replicas that hold one version of a collection hold the same elements, and the right ones.
     pub(super) fn check_collections(&mut self) -> Result<(), String> {
+        let cores = self.nodes.iter_mut().flat_map(|node| &mut node.cores);
+        cores.for_each(|core| core.store.finish_backlogs(self.now));
         let running = Vec::from_iter(self.nodes.iter().filter(|node| node.running));
         let Some(view) = running.iter().find_map(|node| node.view.clone()) else { return Ok(()) };
         if self.options.collections {
