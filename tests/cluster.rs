@@ -54,6 +54,8 @@ mod scripts;
 mod sealed;
 #[path = "cluster/settings.rs"]
 mod settings;
+#[path = "cluster/slices.rs"]
+mod slices;
 #[path = "support/steered_disk.rs"]
 mod steered_disk;
 #[path = "cluster/steering.rs"]

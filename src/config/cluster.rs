@@ -279,6 +279,12 @@ impl ClusterConfig {
         (u64::from(item_bytes_max) + (self.link_queue_bytes_max / 4).min(MIB / 4)) as usize
     }
 
+    /// Bytes of what replicas are sent of one: as much more as leaves room in a link's queue for others.
+    pub fn effect_bytes_max(&self, item_bytes_max: u32) -> usize {
+        let bytes = u64::from(item_bytes_max) + self.link_queue_bytes_max / 2;
+        bytes.min(ringlane_cluster::frame::BODY_BYTES_MAX as u64 - MIB / 2) as usize
+    }
+
     /// Over how many nodes clients may spread the reads of a hot key; `None` where they could see a stale value.
     pub fn hot_key_readers(&self) -> Option<u8> {
         let is_safe = self.replication.is_strict() && !self.hot_keys.lease.is_zero();

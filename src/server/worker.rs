@@ -584,6 +584,7 @@ impl Worker {
         // A collection that a long command has changed in part could not be saved.
         (self.core.connections.count() == 0 && !self.core.engine.has_locks() || is_late)
             && self.core.engine.unfinished_keys().next().is_none()
+            && !self.core.engine.shard.is_mid_transaction()
     }
 }
 

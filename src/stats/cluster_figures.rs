@@ -75,7 +75,7 @@ pub struct LinkCounters {
 type Figure = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 
 /// All figures that add up over the cores, in the order of `stats cluster`.
-pub(super) const FIGURES: [Figure; 50] = [
+pub(super) const FIGURES: [Figure; 51] = [
     ("operations", Kind::Gauge, "Operations in flight.", |core| core.operations),
     ("coordinated", Kind::Counter, "Requests of own clients that needed other nodes.", |core| {
         core.counters.coordinated
@@ -190,6 +190,12 @@ pub(super) const FIGURES: [Figure; 50] = [
         Kind::Counter,
         "Records sent because a comparison found them newer here.",
         |core| core.counters.compared_records,
+    ),
+    (
+        "transactions_sliced",
+        Kind::Counter,
+        "Times that a transaction has held its tag for several turns, at its coordinator or at a replica.",
+        |core| core.counters.sliced,
     ),
     (
         "collections_copied",

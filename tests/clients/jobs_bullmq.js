@@ -1,9 +1,11 @@
-// BullMQ with retries, delays, priorities, a flow and events. Usage: node jobs_bullmq.js URL URL URL
+// BullMQ with retries, delays, priorities, a flow, events and a backlog. Usage: node jobs_bullmq.js URL URL URL
 'use strict';
 const assert = require('assert');
 const { FlowProducer, Queue, QueueEvents, Worker } = require('bullmq');
 
 const JOBS = 120;
+// Its scripts promote and remove a thousand jobs at a time.
+const BACKLOG = 2500;
 const options = (number) => ({ connection: { url: process.argv[2 + number] } });
 const numbers = (count) => Array.from({ length: count }, (_, number) => number);
 const sorted = (list) => [...list].sort((one, other) => one - other);
@@ -44,10 +46,37 @@ async function main() {
   const { completed, ...others } = await queue.getJobCounts();
   assert.deepStrictEqual([completed, Object.values(others).filter(Boolean)], [JOBS + 3, []]);
   assert.ok((await queue.trimEvents(10)) > 0);
-  // In a cluster a script uses a bounded number of keys, and each job has five.
-  await queue.obliterate({ count: 50 });
+  await queue.obliterate();
   assert.strictEqual(await queue.getCompletedCount(), 0);
+  await backlog();
   process.exit(0);
+}
+
+// Delayed jobs that are all due when the first worker comes, while further ones are added. Most are left waiting.
+async function backlog() {
+  const queue = new Queue('backlog', options(0));
+  const job = (number, opts) => ({ name: 'late', data: { number, text: 'x'.repeat(1500) }, opts });
+  for (let first = 0; first < BACKLOG; first += 500) {
+    await queue.addBulk(numbers(500).map((it) => job(first + it, { delay: 1000, timestamp: Date.now() - 60000 })));
+  }
+  assert.strictEqual(await queue.getDelayedCount(), BACKLOG);
+  const done = [];
+  let enoughDone;
+  const finished = new Promise((resolve) => (enoughDone = resolve));
+  const work = async ({ data }) => void (done.push(data.number) === JOBS && enoughDone());
+  const workers = [1, 2].map((number) => new Worker('backlog', work, options(number)));
+  [queue, ...workers].forEach((part) => part.on('error', fail));
+  for (const number of numbers(JOBS)) await queue.addBulk([job(BACKLOG + number)]);
+  await finished;
+  await Promise.all(workers.map((worker) => worker.close()));
+  const { completed, waiting, ...others } = await queue.getJobCounts();
+  assert.deepStrictEqual([completed, Object.values(others).filter(Boolean)], [done.length, []]);
+  const left = [];
+  for (let first = 0; first < waiting; first += 250) left.push(...(await queue.getWaiting(first, first + 249)));
+  assert.deepStrictEqual(sorted([...done, ...left.map(({ data }) => data.number)]), numbers(BACKLOG + JOBS));
+  await queue.obliterate();
+  const client = await queue.client;
+  assert.strictEqual(await client.exists(numbers(BACKLOG + JOBS).map((it) => queue.toKey(String(it + 1)))), 0);
 }
 
 function fail(error) {

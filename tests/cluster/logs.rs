@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
 use crate::restarts::{KEYS, change, expect, expect_changed, set, strict};
+use crate::scripts::run;
 use crate::steered_disk::SteeredDisk;
+use crate::transactions::say;
 
 /// Three nodes with three copies of all keys, and their disks.
 fn cluster(name: &str) -> Option<(Cluster, Vec<SteeredDisk>)> {
@@ -17,6 +19,7 @@ fn cluster(name: &str) -> Option<(Cluster, Vec<SteeredDisk>)> {
         let (data, prefix) =
             (format!("--log-dir={}", disks[at].data().display()), disks[at].prefix());
         let mut flags = strict(&["-m", "64", "-t", "1", "--fsync", "always", &data]);
+        flags.extend(["--scripts", "on"]);
         flags.extend(join.iter().map(String::as_str));
         Node::new_at(
             all[at],
@@ -57,6 +60,23 @@ fn a_cluster_that_loses_its_power_has_all_acknowledged_writes_deletions_and_flus
     for node in cluster.up() {
         expect(node, 0..10, Some("new"));
         expect(node, 10..KEYS, None);
+    }
+}
+
+#[test]
+fn the_log_has_long_scripts_whole_and_nothing_of_their_trials() {
+    let Some((mut cluster, disks)) = cluster("scripts") else { return };
+    // It makes up keys, so each call is tried and undone before it counts.
+    let script = "local n = redis.call('incr', KEYS[1])
+        for i = 1, 700 do redis.call('rpush', KEYS[1] .. 'list', i) end
+        redis.call('set', KEYS[1] .. n, redis.call('lpop', KEYS[1] .. 'list'))";
+    let client = &mut cluster.nodes[0].client();
+    (0..4).for_each(|_| assert_eq!(run(client, "EVAL", script, "1 {s}"), ["$-1"]));
+    cut_power(&mut cluster, &disks);
+    for node in cluster.up() {
+        for (read, expected) in [("LLEN {s}list", ":2796"), ("GET {s}4", "4"), ("GET {s}", "4")] {
+            wait_for(read, || say(&mut node.client(), &["READONLY", read]) == [expected]);
+        }
     }
 }
 

@@ -66,10 +66,4 @@ fn across_tags_they_read_and_do_not_write() {
         assert!(ask(&mut client, command)[0].starts_with("-CROSSSLOT"), "{command}");
     }
     assert!(say(&mut client, &["MULTI", "SINTER a b", "EXEC"]).concat().contains("-CROSSSLOT"));
-
-    // Too much for the one turn of a coordinator.
-    add(&mut client, "SADD {a}large", 0..60_000);
-    assert_eq!(ask(&mut client, "SINTERCARD 1 {a}large"), [":60000"]);
-    assert!(ask(&mut client, "SUNIONSTORE a {a}large")[0].ends_with("nothing was performed"));
-    assert_eq!(ask(&mut client, "SCARD a"), [":1000"]);
 }

@@ -6,7 +6,7 @@ use crate::nodes::{Cluster, Node, wait_for};
 use crate::transactions::say;
 
 /// Words are separated by spaces, so those of Lua are by tabs.
-fn run(client: &mut Client, command: &str, text: &str, rest: &str) -> Vec<String> {
+pub fn run(client: &mut Client, command: &str, text: &str, rest: &str) -> Vec<String> {
     say(client, &[format!("{command} {} {rest}", text.replace(' ', "\t")).trim_end()])
 }
 

@@ -24,6 +24,7 @@ mod journal;
 mod network;
 mod node;
 mod options;
+mod slices;
 mod store;
 mod workload;
 mod world;

@@ -18,7 +18,10 @@ use ringlane_cluster::message::{
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::view::View;
 use ringlane_shard::ShardConfig;
+use ringlane_types::call::Arguments;
 use ringlane_types::hash::HashSecret;
+use ringlane_types::key::Database;
+use ringlane_types::program::Program;
 use ringlane_types::request::{Consistency, Marks, Response};
 use ringlane_types::time::Instant;
 
@@ -178,6 +181,10 @@ impl Effects for TurnEffects<'_> {
 
     fn takes_long_answer(&mut self, to: Peer) -> bool {
         !(self.linked)(to) || !self.full.contains(&(self.core, to))
+    }
+
+    fn script(&mut self, step: Arguments<'_>, database: Database) -> Option<Box<dyn Program>> {
+        Some(crate::slices::script(step, database))
     }
 
     fn answer(&mut self, asker: ClientRef, response: &Response<'_>) {

@@ -57,6 +57,10 @@ pub enum Sabotage {
     SkipLog,
     /// It keeps only the first piece of a collection.
     SkipPieces,
+    /// It repeats only the first part of an amendment.
+    SkipParts,
+    /// A coordinator leaves large collections as a transaction has made them that it undoes.
+    KeepTrials,
 }
 
 /// What a run is like.
@@ -106,6 +110,8 @@ pub struct Options {
     /// Whether nodes start again with data of their former process, and the power fails now and then.
     pub keeps_data: bool,
     pub keeps_hints: bool,
+    /// The work of a transaction's slice, if that is not the usual.
+    pub slice_work: Option<usize>,
     pub compare_every: Duration,
     pub sabotage: Option<Sabotage>,
     pub trace: bool,
@@ -143,6 +149,7 @@ impl Options {
             changes_quorums: false,
             keeps_data: false,
             keeps_hints: true,
+            slice_work: None,
             compare_every: Duration::from_secs(2),
             sabotage: None,
             trace: false,
@@ -186,6 +193,8 @@ pub struct Figures {
     /// Cores that have taken over their memory.
     pub warm_starts: u64,
     pub collections_copied: u64,
+    /// Holds of a tag.
+    pub sliced: u64,
     pub crashes: u64,
     /// Those while another node was dead, and replaced.
     pub crashes_beyond: u64,
@@ -233,6 +242,7 @@ impl Figures {
         self.answered_later += other.answered_later;
         self.warm_starts += other.warm_starts;
         self.collections_copied += other.collections_copied;
+        self.sliced += other.sliced;
         self.crashes += other.crashes;
         self.crashes_beyond += other.crashes_beyond;
         self.power_cuts += other.power_cuts;

@@ -4,7 +4,7 @@
 use ringlane_cluster::amendment::SentAmendment;
 use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
-use ringlane_cluster::store::{Merged, ReplicaStore, Scanned};
+use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_engine::store::{ShardStore, enable_tombstones, record_of};
 use ringlane_shard::{Shard, ShardConfig};
@@ -27,6 +27,7 @@ pub struct SimStore {
     sabotage: Option<Sabotage>,
     /// If its node keeps its data.
     pub journal: Option<Journal>,
+    watch: crate::slices::Watch,
 }
 
 enum Kind {
@@ -48,7 +49,7 @@ impl SimStore {
                 Kind::Shard(Box::new(shard))
             }
         };
-        Self { turns: <_>::default(), kind, sabotage, journal: None }
+        Self { turns: <_>::default(), kind, sabotage, journal: None, watch: <_>::default() }
     }
 
     /// Saves the provenance of its records.
@@ -63,7 +64,7 @@ impl SimStore {
     }
 
     fn note_record(&mut self, key: Key<'_>, now: Instant) {
-        if self.journal.is_some() && self.turns.disk.is_none() {
+        if !self.watch.changes(key) && self.journal.is_some() && self.turns.disk.is_none() {
             let record = self.read(key, now).map(|record| RecordBuf::copied(&record));
             self.note(Entry::Record(key.into(), record));
         }
@@ -138,6 +139,7 @@ impl SimStore {
 
 impl ReplicaStore for SimStore {
     fn read(&mut self, key: Key<'_>, now: Instant) -> Option<Record<'_>> {
+        self.watch.allow(Some(key));
         match &mut self.kind {
             Kind::Map(map) => map.read(key, now),
             Kind::Shard(shard) => {
@@ -191,6 +193,7 @@ impl ReplicaStore for SimStore {
         now: Instant,
         show: &mut dyn FnMut(Scanned<'_>),
     ) -> Option<u64> {
+        self.watch.allow(None);
         self.with(|store| store.scan(cursor, count, now, show))
     }
 
@@ -266,7 +269,24 @@ impl ReplicaStore for SimStore {
     }
 
     fn end_checkpoints(&mut self, restores: bool, now: Instant) {
+        let restores = restores && self.sabotage != Some(Sabotage::KeepTrials);
         self.with(|store| store.end_checkpoints(restores, now));
+    }
+
+    fn note_slice(&mut self, slice: SliceMark) {
+        self.with(|store| store.note_slice(slice));
+        // The log has all of a transaction or nothing.
+        self.watch
+            .note(slice)
+            .iter()
+            .for_each(|key| self.note_record(key.get(), Instant::default()));
+    }
+
+    fn amend_further(&mut self, key: Key<'_>, part: &Record<'_>, now: Instant) -> Merged {
+        match self.sabotage {
+            Some(Sabotage::SkipParts) => Merged::Stored,
+            _ => self.with(|store| store.amend_further(key, part, now)),
+        }
     }
 
     fn begin_export(&mut self, key: Key<'_>, now: Instant) -> Option<u64> {

@@ -12,6 +12,7 @@ use ringlane_cluster::governor::GovernorEvent;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer};
 use ringlane_cluster::message::{Message, Messages};
+use ringlane_types::call::Function;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Allowance, Consistency, NEEDS_SLICES, Request};
@@ -467,6 +468,11 @@ impl World {
         let allowance = if limited { Allowance(0) } else { usual };
         let secret = self.nodes[at].hash_secret.clone();
         let key = owned.place(self.options.databases);
+        if self.options.slice_work.is_some()
+            && matches!(owned.kind, Kind::Call(Function::Transaction))
+        {
+            crate::slices::add_detour(key.get(), self.requests / 2, &mut owned.value);
+        }
         self.hand(at, asker, &owned.request(&key, &secret).with_allowance(allowance));
     }
 

@@ -17,6 +17,8 @@ use ringlane_types::wire::{Reader, Writer};
 
 /// Bytes before the calls.
 const HEAD_BYTES: usize = 9;
+/// Bytes of a call before its arguments.
+const CALL_BYTES: usize = 6;
 
 /// The commands of one write.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +55,36 @@ impl<'b> SentAmendment<'b> {
             let function = Function::from_code(reader.u16().ok()?)?;
             Some(Call::new(function, Arguments(reader.long().ok()?)))
         })
+    }
+
+    /// The calls of `record` behind their first `from` bytes, until they have `bytes`, as an amendment that is made in
+    /// `part`; and where the rest begins, if there is one. All parts but the first amend the version that they make.
+    /// Any other record is its own only part.
+    pub(crate) fn part_of<'p>(
+        record: &Record<'p>,
+        from: usize,
+        bytes: usize,
+        part: &'p mut Vec<u8>,
+    ) -> (Record<'p>, Option<usize>) {
+        let (Some(whole), Content::Live(live)) = (SentAmendment::of(record), record.content) else {
+            return (*record, None);
+        };
+        let mut end = from;
+        for call in (SentAmendment { calls: &whole.calls[from..], ..whole }).calls() {
+            end += CALL_BYTES + call.arguments.0.len();
+            if end - from >= bytes {
+                break;
+            }
+        }
+        let next = Some(end).filter(|end| (from + 1..whole.calls.len()).contains(end));
+        if from == 0 && next.is_none() {
+            return (*record, None);
+        }
+        part.put_u64(if from == 0 { whole.base.0 } else { record.version.0 });
+        part.put_u8((from == 0 && whole.is_fresh).into());
+        part.put(&whole.calls[from..end]);
+        let content = Content::Live(Live { value: Value::Whole(part), ..live });
+        (Record { content, ..*record }, next)
     }
 
     /// Appends a call to one that is being made.
@@ -98,7 +130,16 @@ impl Draft {
                 self.bytes.truncate(HEAD_BYTES);
                 (self.bytes[HEAD_BYTES - 1], self.is_spoilt) = (1, false);
             }
-            self.is_spoilt |= !store.add_effect(call, &mut self.bytes);
+            self.is_spoilt = self.is_spoilt || !store.add_effect(call, &mut self.bytes);
+        }
+    }
+
+    /// Has replicas copy the collection instead if it is longer than `bytes_max`, or than `fresh_bytes_max` if it begins
+    /// with none.
+    pub(crate) fn limit(&mut self, bytes_max: usize, fresh_bytes_max: usize) {
+        let is_fresh = self.bytes[HEAD_BYTES - 1] == 1;
+        if self.bytes.len() > if is_fresh { fresh_bytes_max } else { bytes_max } {
+            (self.bytes, self.is_spoilt) = (self.bytes[..HEAD_BYTES].to_vec(), true);
         }
     }
 

@@ -45,7 +45,6 @@ use std::time::Duration;
 use arrayvec::ArrayVec;
 
 use super::breaker::BreakerState;
-use super::flushed::Flushed;
 use super::hints::Hints;
 use super::history::History;
 use super::hot_keys::HotKeys;
@@ -79,10 +78,12 @@ mod completion;
 mod congested;
 mod duties;
 mod exports;
+mod flushing;
 mod forwarding;
 mod grants;
 mod handoff;
 mod hedging;
+mod holding;
 mod key_queue;
 mod leads;
 mod leases;
@@ -226,6 +227,7 @@ pub struct Coordinator {
     /// When operations are to be checked, in order.
     checks: VecDeque<(Instant, OperationId)>,
     hedging: Hedging,
+    holding: holding::Holding,
     hints: Hints,
     /// When a write that was coordinated here last missed a replica for good.
     missed_replica_at: Instant,
@@ -275,6 +277,7 @@ impl Coordinator {
             room_queues: RoomQueues::new(hasher()),
             checks: VecDeque::new(),
             hedging: Hedging::default(),
+            holding: holding::Holding::default(),
             hints: Hints::new(settings.hints),
             missed_replica_at: Instant::default(),
             attempts: Attempts::new(settings.hash_secret.clone()),
@@ -307,7 +310,7 @@ impl Coordinator {
 
     /// Bytes of keys, requests, responses and former values held by operations in progress.
     pub fn operation_bytes(&self) -> usize {
-        self.operations.held_bytes()
+        self.operations.held_bytes() + self.holding.bytes()
     }
 
     /// Bytes of requests that other nodes may forward now. They have a limit of their own, since
@@ -366,7 +369,7 @@ impl Coordinator {
     /// other replica needs to know of a change: the request can be answered from the store at once.
     #[inline]
     pub fn is_sole_replica(&self, point: Point) -> bool {
-        self.topology.is_sole_replica(point)
+        self.topology.is_sole_replica(point) && !self.holding.holds(point)
     }
 
     /// Whether each key is on a single node. Then the caller keeps a connection's requests for a key in order.
@@ -461,7 +464,9 @@ impl Coordinator {
     ) {
         // By reference: moving a message right after writing it field by field would stall on store
         // forwarding.
-        if NodeMessage::is_one(bytes) {
+        if self.holding.is_active() && self.concerns_hold(bytes) {
+            self.defer(from, bytes);
+        } else if NodeMessage::is_one(bytes) {
             match &NodeMessage::read(bytes) {
                 Ok(message) => self.node_message(from, message, turn),
                 Err(_) => self.counters.malformed += 1,
@@ -473,7 +478,7 @@ impl Coordinator {
             }
         } else if TransactionMessage::is_one(bytes) {
             match &TransactionMessage::read(bytes) {
-                Ok(message) => self.transaction_message(from, message, turn),
+                Ok(message) => self.transaction_message(from, (message, bytes), turn),
                 Err(_) => self.counters.malformed += 1,
             }
         } else if CollectionMessage::is_one(bytes) {
@@ -485,45 +490,6 @@ impl Coordinator {
             }
         }
         self.begin_queued(turn);
-    }
-
-    /// Everything up to `flushed` is gone, by the word of this node or one that it believes.
-    pub fn flush<S: ReplicaStore, O: Effects>(
-        &mut self,
-        flushed: &Flushed,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        self.clock.pass(flushed.newest());
-        for (databases, version) in flushed.iter() {
-            turn.store.flush(databases, version);
-        }
-        self.flushed = self.flushed.max(flushed.newest());
-        self.vouched.flushed.add(flushed);
-        self.forget_copies();
-    }
-
-    /// Nothing is answered any more from what other nodes have said so far.
-    fn forget_copies(&mut self) {
-        self.hot_keys.forget_all();
-        self.leases.end_all();
-        self.operations.keep_no_copies();
-    }
-
-    /// Tells every core that has a link with this one that everything up to `flushed` is gone. What this
-    /// core asks them from now on arrives after that, so nobody who knows of the flush reads anything
-    /// older.
-    pub fn announce_flush<S: ReplicaStore, O: Effects>(
-        &mut self,
-        flushed: Flushed,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        for (node, facts) in self.topology.linked() {
-            for core in 0..facts.core_count {
-                if let Some(out) = turn.effects.buffer_for(Peer { node, core }) {
-                    NodeMessage::Flush { flushed }.write(out);
-                }
-            }
-        }
     }
 
     /// Sends a message to the subscribers of all other nodes, once to each: to the core there that its
@@ -554,12 +520,16 @@ impl Coordinator {
         self.run_hedges(turn);
         self.run_checks(turn);
         self.look_at_backlogs(turn);
+        self.continue_hold(turn);
         self.begin_queued(turn);
-        let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
-        transfers.tick(&mut shared, turn);
-        anti_entropy.tick(&mut shared, turn);
         self.hand_over_hints(turn);
-        self.run_catch_ups(turn);
+        if !self.holding.is_active() {
+            let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
+            transfers.tick(&mut shared, turn);
+            anti_entropy.tick(&mut shared, turn);
+            self.run_catch_ups(turn);
+            self.resume_held(turn);
+        }
     }
 
     /// When the next [`Coordinator::tick`] is due.

@@ -30,6 +30,17 @@ pub enum Merged {
     Behind,
 }
 
+/// Where a transaction is that may take several turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SliceMark {
+    /// One of its slices begins.
+    Begins,
+    /// That is over, and has left records half changed: these must not be saved.
+    Pauses,
+    /// That is over, and all records are whole.
+    Ends,
+}
+
 /// A record found by a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct Scanned<'s> {
@@ -156,7 +167,25 @@ pub trait ReplicaStore {
         false
     }
 
-    /// Remembers the large collection of `key` until [`ReplicaStore::end_checkpoints`], in the same turn.
+    /// Whether a transaction may begin that could take several turns.
+    fn admits_slices(&self) -> bool {
+        true
+    }
+
+    /// Notes where that transaction is. There is one at a time.
+    fn note_slice(&mut self, _slice: SliceMark) {}
+
+    /// Repeats a further part of an amendment on the record that its first parts have made.
+    fn amend_further(&mut self, _key: Key<'_>, _part: &Record<'_>, _now: Instant) -> Merged {
+        Merged::Behind
+    }
+
+    /// Bytes that are kept for the checkpoints.
+    fn undo_bytes(&self) -> usize {
+        0
+    }
+
+    /// Remembers the large collection of `key` until [`ReplicaStore::end_checkpoints`].
     fn checkpoint(&mut self, _key: Key<'_>, _now: Instant) {}
 
     /// Ends all checkpoints. If it `restores`, their keys have what they had then.

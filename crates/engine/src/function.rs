@@ -30,6 +30,7 @@ impl Engine {
     pub fn sweep_fields(&mut self, now: Instant) -> bool {
         // What is loaded in parts must stay as it is until the last one.
         self.service == crate::Service::Full
+            && !self.shard.is_mid_transaction()
             && self.shard.sweep_fields(now, |hash| self.transactions.locks.hold(hash))
     }
 

@@ -2,7 +2,7 @@
 
 use ringlane_cluster::amendment::SentAmendment;
 use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
-use ringlane_cluster::store::{Merged, ReplicaStore, Scanned};
+use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_shard::{
     AmendError, CollectionEffect, LiveRecord, PutRecordError, Shard, StoredRecord, TombstonePolicy,
@@ -236,6 +236,25 @@ impl ReplicaStore for ShardStore<'_> {
 
     fn has_begun_anew(&self) -> bool {
         self.shard.has_begun_anew()
+    }
+
+    fn admits_slices(&self) -> bool {
+        self.shard.admits_transactions()
+    }
+
+    fn note_slice(&mut self, slice: SliceMark) {
+        match slice {
+            SliceMark::Begins => self.shard.hold_change(true),
+            SliceMark::Pauses | SliceMark::Ends => self.shard.end_slice(slice == SliceMark::Pauses),
+        }
+    }
+
+    fn amend_further(&mut self, key: Key<'_>, part: &Record<'_>, now: Instant) -> Merged {
+        self.put(key, part, now)
+    }
+
+    fn undo_bytes(&self) -> usize {
+        self.shard.checkpoint_bytes()
     }
 
     fn checkpoint(&mut self, key: Key<'_>, now: Instant) {

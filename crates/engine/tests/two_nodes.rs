@@ -125,7 +125,12 @@ impl Pair {
         let nodes = [0, 1].map(|number: u8| {
             let mut engine = engine(number.into(), pipeline_bytes);
             let secret = engine.config().hash_secret.clone();
-            let settings = CoordinatorSettings::new(replication, secret);
+            let settings = CoordinatorSettings {
+                effect_bytes_max: 1 << 20,
+                // So that most transactions take several.
+                slice_work: 16,
+                ..CoordinatorSettings::new(replication, secret)
+            };
             let coordinator = Coordinator::new(identity(number).key, Boot(1), settings);
             engine.join_cluster(coordinator, &RetentionTimes::default(), 0);
             let (other, mut wire) = (1 - number, Wire::default());

@@ -88,10 +88,14 @@ impl Shard {
         self.journal.as_ref().map_or(&[], |journal| &journal.records)
     }
 
-    /// Shows the records, and the CAS token that would be given next, and clears them.
+    /// Shows the records, and the CAS token that would be given next, and clears them. They stay while a checkpoint
+    /// may take some back.
     pub fn take_journal_records(&mut self, take: impl FnOnce(&[u8], u64)) {
         self.settle_journal();
         let Some(journal) = &mut self.journal else { return };
+        if !self.collections.replication.checkpoints.are_none() {
+            return take(&[], self.next_cas);
+        }
         take(&journal.records, self.next_cas);
         journal.records.clear();
         journal.records.shrink_to(KEPT_BYTES);
@@ -259,12 +263,18 @@ impl Shard {
         }
     }
 
-    /// Takes back the records of `key` behind the first `bytes` of this turn.
-    pub(super) fn unjournal(&mut self, key: Key<'_>, bytes: usize) {
+    /// Bytes of the records that have not been taken.
+    pub(super) fn journal_bytes(&self) -> usize {
+        self.journal.as_ref().map_or(0, |journal| journal.records.len())
+    }
+
+    /// Takes back the records behind the first `bytes` whose key `is_undone`.
+    pub(super) fn unjournal(&mut self, is_undone: impl Fn(Key<'_>) -> bool, bytes: usize) {
+        self.settle_journal();
         let Some(journal) = &mut self.journal else { return };
         let later = journal.records.split_off(bytes);
         for record in JournalRecords::new(&later).map(|it| it.expect("it was written here")) {
-            if !matches!(record, JournalRecord::Key(other, _) if other == key) {
+            if !matches!(record, JournalRecord::Key(key, _) if is_undone(key)) {
                 record.put(&mut journal.records);
             }
         }

@@ -120,6 +120,7 @@ impl Shard {
     /// Makes all changes one, until it is called with false.
     #[inline]
     pub fn hold_change(&mut self, holds: bool) {
+        let holds = holds || self.is_mid_transaction();
         if let Some(ledger) = &mut self.slab.ledger {
             ledger.is_held = holds;
             if holds { ledger.unsettle() } else { self.end_change() }

@@ -24,10 +24,12 @@ pub use link::{Link, LinkKind};
 /// The code of the first role that is a link.
 const FIRST_LINK: u8 = 16;
 
-/// Most steps of a transaction: all are performed in one turn.
+/// Most steps of a transaction, and keys that they name: some of its work goes through all in one turn.
 pub const STEPS_MAX: usize = 512;
+/// Most keys, with those that its programs come upon.
+pub const KEYS_MAX: usize = 16 << 10;
 
-/// The error for one that would hold up its coordinator, or that replicas could not be sent.
+/// The error for one that its coordinator has no room for, or that replicas could not be sent.
 pub const TOO_LARGE: &[u8] =
     b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
 
@@ -85,6 +87,13 @@ impl<'b> TransactionStep<'b> {
     /// The steps of a list, which may be anything.
     pub fn read_all(steps: &'b [u8]) -> impl Iterator<Item = Result<Self, CodecError>> {
         Reader::new(steps).longs().map(|step| Self::read(step?))
+    }
+
+    /// The step that begins at byte `at` of a list, and where the next one does.
+    pub fn at(steps: &'b [u8], at: usize) -> Option<(Self, usize)> {
+        let mut reader = Reader::new(steps.get(at..)?);
+        let step = Self::read(reader.long().ok()?).ok()?;
+        Some((step, steps.len() - reader.left()))
     }
 
     fn read(step: &'b [u8]) -> Result<Self, CodecError> {

@@ -17,6 +17,9 @@ impl Worker {
     ///
     /// It comes after the turn, which may have taken the doorbell's ring for an order.
     pub(super) fn save(&mut self, snapshots: &mut CoreSnapshots) -> bool {
+        if self.core.engine.shard.is_mid_transaction() {
+            return false;
+        }
         let is_loading = |worker: &Self| worker.core.engine.service() != Service::Full;
         let was_loading = is_loading(self);
         let saves = snapshots.take_orders(&mut self.core.engine, self.core.now);

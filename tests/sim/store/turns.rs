@@ -38,7 +38,9 @@ impl SimStore {
         if shard.has_backlogs() && self.turns.count.is_multiple_of(WORKS_EVERY) {
             shard.advance_backlogs(now);
         }
-        if let Some((disk, journal)) = self.turns.disk.as_mut().zip(self.journal.as_mut()) {
+        if let Some((disk, journal)) = self.turns.disk.as_mut().zip(self.journal.as_mut())
+            && !shard.is_mid_transaction()
+        {
             journal.0.extend(disk.end_turn(shard, now).into_iter().map(Entry::Saved));
             self.turns.entries = journal.0.len();
         }
@@ -104,6 +106,10 @@ impl SimStore {
         response: &mut Vec<u8>,
     ) {
         let (start, key) = (response.len(), request.full_key());
+        // The rest of a long answer is of an earlier version.
+        if !matches!(request.operation, Operation::Call(it) if it.function == Function::ReadOn) {
+            self.watch.allow(Some(key));
+        }
         let Operation::Call(call) = request.operation else {
             return self.with(|store| store.execute(request, version, now, response));
         };

@@ -117,6 +117,11 @@ impl Workload {
                 register.withdraw(write);
                 return Ok(());
             }
+            // Its coordinator has stood still between two slices.
+            None if data.starts_with(b"-ERR it takes longer") => {
+                register.withdraw(write);
+                return Ok(());
+            }
             outcome => return Err(format!("its outcome is {outcome:?}")),
         };
         let answers: Vec<_> = answers_in(answers).flatten().collect();

@@ -111,6 +111,7 @@ impl World {
             // A short history, so that replicas fall behind it.
             settings.operation_bytes_max = if self.options.lies { 128 << 10 } else { 64 << 20 };
         }
+        settings.slice_work = self.options.slice_work.unwrap_or(settings.slice_work);
         if !self.options.keeps_hints {
             settings.hints.bytes_max = 0;
         }

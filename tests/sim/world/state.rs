@@ -143,6 +143,7 @@ impl World {
             self.figures.repairs += counters.read_repairs;
             self.figures.retries += counters.write_retries;
             self.figures.collections_copied += counters.collections_copied;
+            self.figures.sliced += counters.sliced;
             self.figures.filled += counters.filled_records;
             self.figures.forwarded += counters.forwarded;
             self.figures.hedged += counters.hedged;

@@ -44,6 +44,7 @@ impl Coordinator {
                 return Step::End(if tried { Ending::Uncertain } else { Ending::Busy });
             }
             Phase::Writing(_) => return self.give_up_write(operation, turn),
+            Phase::Performing => unreachable!("only its slices act on it"),
             Phase::Fetching(fetch) => fetch.needed(),
             Phase::Reading(read) => read.needed(),
             Phase::Waiting | Phase::Queued => self.needed(task.asked.kind, task.asked.consistency),

@@ -162,6 +162,7 @@ impl Coordinator {
         if self.topology.present(&members) < self.settings.replication.replicas().into()
             || others.clone().count() + usize::from(is_replica) < members.len()
             || self.topology.pending_transfer(point, 0).is_some()
+            || self.holding.holds(point)
         {
             return;
         }

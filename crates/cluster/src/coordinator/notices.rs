@@ -40,6 +40,7 @@ impl Coordinator {
             }
             GovernorNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
             GovernorNotice::Redundant => {
+                self.settle_hold(turn);
                 turn.store.clear();
                 self.vouched = Vouched::default();
             }
@@ -57,6 +58,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
+        self.settle_hold(turn);
         self.lose_track(None, turn.effects);
         // Former holders of a range hear of no more deletions, and are copied from for as long as it takes. So is
         // the data that a member has brought.
@@ -109,6 +111,7 @@ impl Coordinator {
         match event {
             LinkEvent::Up { peer, facts } => {
                 if self.topology.meet(peer.node, facts) == Meeting::Restarted {
+                    self.holding.forget(peer.node);
                     self.no_room_any_more(|waited_for| waited_for.node == peer.node);
                     self.topology.peers.link(peer.node, false, turn.now);
                     self.node_went(peer.node, turn);
@@ -122,6 +125,7 @@ impl Coordinator {
                 let Some(left) = self.topology.link_down(peer.node, boot) else { return };
                 self.no_room_any_more(|waited_for| waited_for == peer);
                 if left == 0 {
+                    self.holding.forget(peer.node);
                     self.topology.peers.link(peer.node, false, turn.now);
                 }
                 self.node_went(peer.node, turn);
@@ -137,6 +141,7 @@ impl Coordinator {
         boot: Boot,
         turn: &mut Turn<'_, S, O>,
     ) {
+        self.abandon_hold(turn);
         turn.store.clear();
         for id in self.operations.ids(|_| true) {
             self.with(id, turn, |_, _, _| Step::End(Ending::Uncertain));

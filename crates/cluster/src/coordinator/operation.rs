@@ -139,6 +139,8 @@ pub(super) struct Task {
     pub asked: Asked,
     /// Whoever asked has been answered; the rest is for the replicas.
     pub answered: bool,
+    /// It is listed among those that wait for a hold.
+    pub is_parked: bool,
     /// The newest version issued for it. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
@@ -168,6 +170,7 @@ impl Task {
             round: 0,
             asked,
             answered: false,
+            is_parked: false,
             version: Version::NONE,
             versioning: Versioning::Open,
             counted: None,
@@ -359,7 +362,7 @@ impl Operation {
             Phase::Fetching(fetch) => fetch.holders.has_asked(node),
             Phase::Reading(read) => read.replicas.has_asked(node),
             Phase::Writing(write) => write.replicas.has_asked(node),
-            Phase::Waiting | Phase::Queued => false,
+            Phase::Waiting | Phase::Queued | Phase::Performing => false,
         }
     }
 
@@ -380,6 +383,16 @@ impl Operation {
             Phase::Reading(read) => read.replicas.end_congestion(node),
             Phase::Writing(write) => write.replicas.end_congestion(node),
             _ => false,
+        }
+    }
+
+    /// The same for all replicas.
+    pub(super) fn end_congestions(&mut self) {
+        match &mut self.phase {
+            Phase::Fetching(fetch) => fetch.holders.end_congestions(),
+            Phase::Reading(read) => read.replicas.end_congestions(),
+            Phase::Writing(write) => write.replicas.end_congestions(),
+            _ => {}
         }
     }
 

@@ -23,10 +23,24 @@ pub(super) enum Phase {
     Fetching(Fetch),
     /// Asks replicas what they know.
     Reading(Read),
+    /// It is a transaction between two slices of its steps, and holds its tag.
+    Performing,
     /// Has changed the key here and sends the write to the replicas.
     Writing(Write),
     /// Another node's core works on it.
     Forwarded(Forwarded),
+}
+
+impl Phase {
+    /// The view under which replicas are asked, if any are.
+    pub(super) fn stamp(&self) -> Option<u64> {
+        match self {
+            Self::Fetching(Fetch { stamp, .. })
+            | Self::Reading(Read { stamp, .. })
+            | Self::Writing(Write { stamp, .. }) => Some(*stamp),
+            _ => None,
+        }
+    }
 }
 
 /// Waits for room on a link.

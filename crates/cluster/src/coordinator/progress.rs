@@ -47,13 +47,16 @@ impl Coordinator {
         act: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
     ) -> Progress {
         match self.operations.lend(id) {
+            Some(operation) if self.holding.is_active() || operation.task.is_parked => {
+                self.run_beside_hold(operation, turn, act)
+            }
             Some(operation) => self.run(operation, turn, act),
             None => Progress::Ended,
         }
     }
 
     /// Runs `act` on a lent operation, performs what follows, and returns it to the table.
-    fn run<S: ReplicaStore, O: Effects>(
+    pub(super) fn run<S: ReplicaStore, O: Effects>(
         &mut self,
         mut operation: Box<Operation>,
         turn: &mut Turn<'_, S, O>,
@@ -90,6 +93,7 @@ impl Coordinator {
             let awaited = operation.awaited().filter(|_| progress == Progress::Waits);
             self.spreading.recount(&mut operation.task.counted, awaited);
         }
+        self.review_reservation(&operation);
         self.operations.give_back(operation, progress);
         progress
     }
@@ -189,6 +193,7 @@ impl Coordinator {
                 self.read(operation, REPLICAS_MAX, turn)
             }
             Phase::Fetching(_) | Phase::Reading(_) => Step::Route,
+            Phase::Performing => unreachable!("only its slices act on it"),
             Phase::Writing(_) => self.check_write(operation, turn),
         }
     }

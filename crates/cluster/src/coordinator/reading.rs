@@ -171,21 +171,18 @@ impl Coordinator {
         let promised_since =
             guarded && self.promise_against(task.key.get(), read.promise).is_some();
         let transaction = task.transaction.as_deref();
-        if read.is_outdated(held)
-            || promised_since
-            || transaction.is_some_and(|it| self.is_overtaken(it, read.promise, turn))
-        {
+        if read.is_outdated(held) || promised_since {
             return Step::Read;
         }
         if task.asked.kind == Kind::Census {
             return self.count_replicas(operation, held, turn);
         }
         let matters = task.asked.kind != Kind::Overwrite;
-        let lacks_record = match transaction {
+        let mut lacks_record = || match transaction {
             None => held == Version::NONE,
             Some(_) => task.keys().any(|key| turn.held(key).is_none()),
         };
-        if lacks_record && matters && self.settings.replication.may_miss_writes(read.needed) {
+        if matters && self.settings.replication.may_miss_writes(read.needed) && lacks_record() {
             let Some(since) = read.searches_since else {
                 read.searches_since = Some(turn.now);
                 return self.read(operation, REPLICAS_MAX, turn);

@@ -12,6 +12,7 @@ use super::range_transfer::Part;
 use super::{Coordinator, Effects, Turn};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
 
 impl Coordinator {
     /// Handles a message about a key.
@@ -261,20 +262,33 @@ impl Coordinator {
 
     /// Merges the record of a write that nothing forbids.
     #[inline]
-    pub(super) fn store_write<S: ReplicaStore, O: Effects>(
+    fn store_write<S: ReplicaStore, O: Effects>(
         &mut self,
         (from, key): (Peer, Key<'_>),
         record: &Record<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> WriteOutcome {
-        match turn.store.merge(key, record, turn.now) {
+        let merged = turn.store.merge(key, record, turn.now);
+        self.outcome_of_merge(merged, (from, key), record, turn.now)
+    }
+
+    /// What it means for a write that its record was `merged` so.
+    #[inline]
+    pub(super) fn outcome_of_merge(
+        &mut self,
+        merged: Merged,
+        (from, key): (Peer, Key<'_>),
+        record: &Record<'_>,
+        now: Instant,
+    ) -> WriteOutcome {
+        match merged {
             Merged::Stored if record.is_collection() => {
-                self.remember(key, record, turn.now);
+                self.remember(key, record, now);
                 WriteOutcome::Applied
             }
             Merged::Stored | Merged::Same => WriteOutcome::Applied,
             Merged::Behind => {
-                self.duties().shared.catch_up(key, Lead::urgent(from, record.version), turn.now);
+                self.duties().shared.catch_up(key, Lead::urgent(from, record.version), now);
                 WriteOutcome::Behind
             }
             Merged::Older(version) => {

@@ -130,6 +130,12 @@ impl<A: Copy> Replicas<A> {
         replica.state = state;
     }
 
+    /// All that waited for room on their links are unasked again.
+    pub(super) fn end_congestions(&mut self) {
+        let waited = self.list.iter_mut().filter(|it| matches!(it.state, State::Congested));
+        waited.for_each(|replica| replica.state = State::Unasked);
+    }
+
     /// If `node` waited for room on its link, it is unasked again; true if it did.
     pub(super) fn end_congestion(&mut self, node: NodeKey) -> bool {
         let waited = |replica: &&mut Replica<A>| {

@@ -46,6 +46,10 @@ impl Coordinator {
         if !self.topology.is_among(&members) {
             return self.forward(operation, &members, turn);
         }
+        let task = &operation.task;
+        if self.holding.holds(task.asked.point) || self.holding.is_reserved_against(task) {
+            return self.park(operation);
+        }
         if self.must_fetch(&operation.task, turn) {
             if operation.task.transaction.is_none() {
                 return Step::Fetch;

@@ -30,8 +30,12 @@ pub struct CoordinatorSettings {
     pub operation_bytes_max: usize,
     /// Values longer than this leave in pieces, and wait for room where they are read.
     pub long_bytes: usize,
-    /// Bytes of what a transaction changes, and of its answers: each must fit into one message.
+    /// Bytes of a transaction's requests, and of its answers.
     pub transaction_bytes_max: usize,
+    /// Bytes of what replicas are sent of one: it must fit into one message.
+    pub effect_bytes_max: usize,
+    /// How much of a transaction one turn does, in keys that are looked at; a request counts as four. At least 1.
+    pub slice_work: usize,
     /// Bounds of the hints.
     pub hints: HintSettings,
     /// When a key is hot. Where quorums promise more than a copy can keep, it is leased instead.
@@ -68,6 +72,8 @@ impl CoordinatorSettings {
             operation_bytes_max: 64 << 20,
             long_bytes: LONG_BYTES,
             transaction_bytes_max: 1 << 20,
+            effect_bytes_max: 4 << 20,
+            slice_work: 1024,
             hints: HintSettings::default(),
             hot_keys: HotKeySettings::default(),
             leases: LeaseSettings::default(),
@@ -148,6 +154,8 @@ pub struct CoordinatorCounters {
     pub handed_bytes: u64,
     /// Records sent because a comparison found them newer here.
     pub compared_records: u64,
+    /// Transactions, and messages about their keys, that took several turns.
+    pub sliced: u64,
     /// Large collections that were received whole.
     pub collections_copied: u64,
     /// Bytes of their pieces, and of amendments that had been missed.

@@ -45,7 +45,9 @@ impl Coordinator {
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        if !accepts_stale(task) || !self.topology.is_among(&self.topology.members(task.asked.point))
+        if !accepts_stale(task)
+            || !self.topology.is_among(&self.topology.members(task.asked.point))
+            || self.holding.holds(task.asked.point)
         {
             return false;
         }

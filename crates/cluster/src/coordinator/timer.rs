@@ -19,6 +19,8 @@ pub(super) enum Timer {
     CatchUps,
     /// A key for which operations wait may no longer be busy.
     Backlogs,
+    /// A transaction has further slices, or something has waited for one.
+    Slices,
     /// Hints are to be sent, or will be too old.
     Hints,
 }

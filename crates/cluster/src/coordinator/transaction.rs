@@ -1,8 +1,9 @@
 //! Transactions: requests on keys of one hash tag, replicated as one guarded write.
 //!
 //! One goes through the phases of any guarded write, with messages about all its keys at once: a read quorum
-//! promises one version for all of them, the steps are performed here in one turn, and each replica applies all the
+//! promises one version for all of them, the steps are performed here (`stages`), and each replica applies all the
 //! resulting records or none (`replica`). So transactions and single writes are in the order of their versions.
+//! Either side takes several turns if need be, in which nothing else sees the keys (`holding`).
 //!
 //! Hints, repairs and range transfers know single keys only. That is harmless once a transaction is acknowledged, as
 //! a write quorum has all of it. One whose outcome is unknown is completed by hints; if its coordinator dies first,
@@ -10,10 +11,10 @@
 
 use super::super::link::Peer;
 use super::super::message::{Entry, OperationId};
-use super::super::store::{Merged, ReplicaStore};
+use super::super::store::{Merged, ReplicaStore, SliceMark};
 use super::super::version::Version;
 use super::leads::Lead;
-use super::operation::{Ending, Operation, Step, Task};
+use super::operation::{Operation, Step};
 use super::phase::Phase;
 use super::replicas::State;
 use super::transaction_keys::{KeyState, Transaction};
@@ -21,26 +22,17 @@ use super::{Coordinator, Effects, Members, Turn};
 
 mod performing;
 mod replica;
+mod stages;
+mod work;
 
-use performing::Performed;
+pub(super) use replica::ReplicaWork;
+pub(super) use stages::Run;
+pub(super) use work::Pace;
 
 impl Coordinator {
     /// Most bytes of a transaction's requests.
     pub fn transaction_bytes_max(&self) -> usize {
         self.settings.transaction_bytes_max
-    }
-
-    /// Whether replicas have to be read again: something happened to a key since they promised `version`.
-    pub(super) fn is_overtaken<S: ReplicaStore, O: Effects>(
-        &self,
-        transaction: &Transaction,
-        version: Version,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        transaction.keys.iter().any(|KeyState { key, known, .. }| {
-            !(*known..version).contains(&turn.held_version(key.get()))
-                || self.promise_against(key.get(), version).is_some()
-        })
     }
 
     /// A replica has promised, and sent records that are newer than those known here.
@@ -89,7 +81,7 @@ impl Coordinator {
         });
     }
 
-    /// Performs a transaction on the own store; continues with the other `members` if that changed anything.
+    /// Begins a transaction on the own store; continues with the other `members` if that changed anything.
     #[cold]
     pub(super) fn perform_transaction<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -97,43 +89,13 @@ impl Coordinator {
         members: &Members,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let task = &mut operation.task;
-        let held = task.keys().filter_map(|key| turn.held(key)).map(|held| held.value_bytes);
-        if self.holds_too_much(task.asked.origin, held.sum()) {
-            return Step::End(Ending::Busy);
+        if !self.may_hold(turn) {
+            return self.park(operation);
         }
-        let is_guarded = self.is_guarded(task.asked.kind);
-        if !is_guarded {
-            task.version = self.clock.next(turn.now);
+        if !self.is_guarded(operation.task.asked.kind) {
+            operation.task.version = self.clock.next(turn.now);
         }
-        match self.perform_steps(task, turn) {
-            Performed::Written => {}
-            Performed::Answered => return Step::End(Ending::Performed),
-            Performed::Undone => return Step::Route,
-        }
-        let transaction = task.transaction.as_mut().expect("the caller has seen it");
-        transaction.entries.clear();
-        for KeyState { key, known, is_written, prior, draft, .. } in &transaction.keys {
-            let (key, known) = (key.get(), *known);
-            if *is_written {
-                self.revoke_leases(task.id, key, turn);
-            }
-            if !is_guarded {
-                continue;
-            }
-            let record = self.attempts.replicate(key, turn.store, turn.now).filter(|_| *is_written);
-            let record = record.zip(draft.as_ref()).map(|(record, it)| it.in_place_of(record));
-            Entry { key, known, record }.write(&mut transaction.entries);
-            record.iter().for_each(|record| self.remember(key, record, turn.now));
-            if *is_written {
-                self.attempts.begin(key, known, task.version);
-                if prior.as_ref().is_some_and(|prior| prior.get().is_large()) {
-                    // Its checkpoint has ended.
-                    self.attempts.expose(key);
-                }
-            }
-        }
-        // Each key has a base of its own.
-        self.begin_write(operation, is_guarded.then_some(Version::NONE), members, turn)
+        turn.store.note_slice(SliceMark::Begins);
+        self.run_slice(operation, Run::new(members.clone(), turn.now), Pace::Slice, turn)
     }
 }

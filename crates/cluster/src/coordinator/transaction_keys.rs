@@ -10,13 +10,25 @@ use super::phase::Write;
 use ringlane_types::key::{Databases, KEY_BYTES_MAX, Key, KeyBuf};
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::Request;
-use ringlane_types::transaction::{STEPS_MAX, TransactionStep};
+use ringlane_types::transaction::{KEYS_MAX, STEPS_MAX, TransactionStep};
+
+/// Bytes of an entry beside its key and value, at most.
+const ENTRY_BYTES: usize = 48;
 
 /// The keys of a transaction, and what it has done to them.
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// In ascending order.
+    /// Those that steps name come first.
     pub keys: Vec<KeyState>,
+    /// Their places, in the ascending order of the keys.
+    order: Vec<u32>,
+    /// Bytes of the keys themselves, and of their former values and drafts.
+    key_bytes: usize,
+    pub undo_bytes: usize,
+    /// Bytes that are kept for it elsewhere, between two slices.
+    pub run_bytes: usize,
+    /// Whether an earlier run has just seen the versions that its keys have here.
+    knows_versions: bool,
     /// What replicas are sent in the present phase: a list of [`Entry`].
     pub entries: Vec<u8>,
     /// The view under which its version was promised.
@@ -45,6 +57,26 @@ impl KeyState {
         let (known, prior, draft) = (Version::NONE, None, None);
         Self { key, known, prior, draft, is_written: false, is_discovered: false, is_used: false }
     }
+
+    /// Bytes of its former value and its draft.
+    pub(super) fn undo_bytes(&self) -> usize {
+        self.prior.as_ref().map_or(0, RecordBuf::value_bytes)
+            + self.draft.as_ref().map_or(0, Draft::bytes)
+    }
+
+    /// Removes what steps have made of it under `version`.
+    pub(super) fn remove<S: ReplicaStore, O>(&self, version: Version, turn: &mut Turn<'_, S, O>) {
+        if self.prior.is_some() {
+            turn.store.roll_back(self.key.get(), version, None, turn.now);
+        }
+    }
+
+    /// Gives it back what they have replaced.
+    pub(super) fn restore<S: ReplicaStore, O>(&self, turn: &mut Turn<'_, S, O>) {
+        if let Some(prior) = self.prior.as_ref().filter(|prior| prior.version() != Version::NONE) {
+            turn.store.merge(self.key.get(), &prior.get(), turn.now);
+        }
+    }
 }
 
 impl Transaction {
@@ -67,8 +99,55 @@ impl Transaction {
         keys.sort_unstable();
         keys.dedup();
         let keys: Vec<_> = keys.into_iter().map(KeyState::new).collect();
-        let entries = Vec::new();
-        (keys.len() <= STEPS_MAX).then(|| Box::new(Self { keys, entries, promised_in: 0 }))
+        (keys.len() <= STEPS_MAX).then(|| {
+            Box::new(Self {
+                order: (0..keys.len() as u32).collect(),
+                key_bytes: keys.iter().map(|state| state.key.bytes.len()).sum(),
+                keys,
+                undo_bytes: 0,
+                run_bytes: 0,
+                knows_versions: false,
+                entries: Vec::new(),
+                promised_in: 0,
+            })
+        })
+    }
+
+    /// Whether replicas could be asked for a further key, in a message of `bytes_max`.
+    pub(super) fn has_room_for(&self, key: Key<'_>, bytes_max: usize) -> bool {
+        let count = self.keys.len() + 1;
+        count <= KEYS_MAX && count * ENTRY_BYTES + self.key_bytes + key.len() <= bytes_max
+    }
+
+    /// Adds a key that a program has asked for, at this `rank` in their order. Returns its place.
+    pub(super) fn discover(&mut self, rank: usize, key: Key<'_>, known: Version) -> usize {
+        let state = KeyState::new(key.into());
+        self.order.insert(rank, self.keys.len() as u32);
+        self.keys.push(KeyState { known, is_discovered: true, is_used: true, ..state });
+        self.key_bytes += key.len();
+        self.keys.len() - 1
+    }
+
+    /// Forgets what steps have done to the key at a place.
+    pub(super) fn reset(&mut self, at: usize) {
+        let state = &mut self.keys[at];
+        self.undo_bytes -= state.undo_bytes();
+        (state.prior, state.draft, state.is_written) = (None, None, false);
+    }
+
+    /// A run has changed nothing. If it `has_performed` steps, keys go that only earlier runs have come upon.
+    pub(super) fn end_run(&mut self, has_performed: bool) {
+        self.knows_versions = true;
+        let stays = |state: &KeyState| state.is_used || !state.is_discovered;
+        if !has_performed || self.keys.iter().all(stays) {
+            return;
+        }
+        let mut next = 0..;
+        let places = self.keys.iter().map(|state| stays(state).then(|| next.next()).flatten());
+        let places: Vec<Option<u32>> = places.collect();
+        self.order = self.order.iter().filter_map(|at| places[*at as usize]).collect();
+        self.keys.retain(stays);
+        self.key_bytes = self.keys.iter().map(|state| state.key.bytes.len()).sum();
     }
 
     /// All its keys, or only those that it has changed.
@@ -82,11 +161,13 @@ impl Transaction {
         self.place_of(key).ok().map(|at| &mut self.keys[at])
     }
 
-    /// Where a key is among its keys, or else would be.
+    /// The place of a key among its keys, or else the rank that it would have in their order.
     pub(super) fn place_of(&self, key: Key<'_>) -> Result<usize, usize> {
-        self.keys.binary_search_by(|state| {
-            (state.key.database, &state.key.bytes[..]).cmp(&(key.database, key.bytes))
-        })
+        let rank = self.order.binary_search_by(|at| {
+            let other = &self.keys[*at as usize].key;
+            (other.database, &other.bytes[..]).cmp(&(key.database, key.bytes))
+        });
+        rank.map(|rank| self.order[rank] as usize)
     }
 
     /// Bytes of what replicas are sent.
@@ -94,20 +175,22 @@ impl Transaction {
         self.entries.len()
     }
 
-    /// Bytes of that, of its keys and of their former values.
+    /// Bytes of that, of its keys, and of what a run keeps.
     pub(super) fn held_bytes(&self) -> usize {
-        let held = |state: &KeyState| {
-            state.key.bytes.len() + state.prior.as_ref().map_or(0, RecordBuf::value_bytes)
-        };
-        self.entries.len() + self.keys.iter().map(held).sum::<usize>()
+        let keys = self.keys.len() * size_of::<KeyState>() + self.key_bytes;
+        self.entries.len() + keys + self.undo_bytes + self.run_bytes
     }
 
     /// Notes what is held here, before replicas are asked for anything newer under the view `stamp`.
     pub(super) fn begin_read<S: ReplicaStore, O>(&mut self, stamp: u64, turn: &mut Turn<'_, S, O>) {
         self.promised_in = stamp;
         self.entries.clear();
+        // If they have changed since, replicas send more than is needed, or the next run notices.
+        let knows_versions = std::mem::take(&mut self.knows_versions);
         for KeyState { key, known, .. } in &mut self.keys {
-            *known = turn.held_version(key.get());
+            if !knows_versions {
+                *known = turn.held_version(key.get());
+            }
             Entry { key: key.get(), known: *known, record: None }.write(&mut self.entries);
         }
     }
@@ -144,19 +227,13 @@ impl Transaction {
         version: Version,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let priors =
-            || self.keys.iter().filter_map(|state| Some((state.key.get(), state.prior.as_ref()?)));
-        turn.store.end_checkpoints(true, turn.now);
-        for (key, _) in priors() {
-            turn.store.roll_back(key, version, None, turn.now);
-        }
-        for (key, prior) in priors().filter(|(_, prior)| prior.version() != Version::NONE) {
-            turn.store.merge(key, &prior.get(), turn.now);
-        }
+        self.keys.iter().for_each(|state| state.remove(version, turn));
+        self.keys.iter().for_each(|state| state.restore(turn));
     }
 
     /// It has been answered, and will not be undone.
     pub(super) fn release(&mut self) {
         self.keys.iter_mut().for_each(|state| (state.prior, state.draft) = (None, None));
+        self.undo_bytes = 0;
     }
 }

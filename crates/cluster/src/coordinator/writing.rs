@@ -63,6 +63,10 @@ impl Coordinator {
         assert!(!task.answered, "what nobody waits for is not performed");
         assert!(self.topology.is_among(members), "only a replica performs");
         assert!(!matches!(task.asked.origin, Origin::Message(_)), "a message is resumed");
+        // A blind write that is repeated has been sent already.
+        if self.holding.is_reserved_against(task) && !matches!(operation.phase, Phase::Writing(_)) {
+            return self.park(operation);
+        }
         if task.transaction.is_some() {
             return self.perform_transaction(operation, members, turn);
         }

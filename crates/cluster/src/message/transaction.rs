@@ -4,7 +4,7 @@ use super::{OperationId, behind_length, read_record, write_record};
 use crate::record::Record;
 use crate::version::Version;
 use ringlane_types::key::Key;
-use ringlane_types::transaction::STEPS_MAX;
+use ringlane_types::transaction::KEYS_MAX;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 const READ: u8 = 24;
@@ -75,6 +75,13 @@ impl<'b> Entry<'b> {
         Reader::new(entries).longs().flatten().flat_map(Self::read)
     }
 
+    /// The entry that begins at byte `at` of such a list, and where the next one does.
+    pub fn at(entries: &'b [u8], at: usize) -> Option<(Self, usize)> {
+        let mut reader = Reader::new(entries.get(at..)?);
+        let entry = Self::read(reader.long().ok()?).ok()?;
+        Some((entry, entries.len() - reader.left()))
+    }
+
     fn read(entry: &'b [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(entry);
         let (key, known) = (reader.key()?, Version(reader.u64()?));
@@ -141,7 +148,7 @@ impl<'b> TransactionMessage<'b> {
             let record = Entry::read(entry?)?.record;
             let is_foreign = matches!(message, Self::Write { version, .. }
                 if record.is_some_and(|record| record.version != version));
-            if count == STEPS_MAX || is_foreign {
+            if count == KEYS_MAX || is_foreign {
                 return Err(CodecError::Unknown);
             }
         }

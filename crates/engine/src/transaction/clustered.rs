@@ -243,10 +243,11 @@ impl Engine {
         (!may_split && tags.any(|tag| Some(tag) != first)).then_some(SEVERAL_SLOTS)
     }
 
-    /// Whether [`Engine::replicate_transactions`] has something to do.
+    /// Whether [`Engine::replicate_transactions`] has something to do, or the coordinator for a long one.
     #[inline]
     pub fn has_transactions_to_replicate(&self) -> bool {
         !self.transactions.replicating.ready.is_empty()
+            || self.coordinator().is_some_and(|coordinator| coordinator.has_slices())
     }
 
     /// Works on the transactions of a cluster, as [`Engine::advance_transactions`] does on those of a node.

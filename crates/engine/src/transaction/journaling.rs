@@ -35,6 +35,8 @@ pub(super) struct Journaling {
     has_new_layout: bool,
     has_transacted: bool,
     opened: i32,
+    /// Whether a transaction of the cluster was between two slices then.
+    was_mid_transaction: bool,
 }
 
 impl Engine {
@@ -77,6 +79,7 @@ impl Engine {
         if let Some(journaling) = &mut self.transactions.journaling {
             (journaling.refuses, journaling.is_holding) = (refuses, is_holding);
             self.shard.refuse_writes(refuses);
+            self.shard.admit_transactions(!is_holding);
         }
     }
 
@@ -87,6 +90,10 @@ impl Engine {
         }
         let Some(journaling) = &mut self.transactions.journaling else { return };
         let core = self.config.core as u16;
+        let is_mid = self.shard.is_mid_transaction();
+        let was_mid = std::mem::replace(&mut journaling.was_mid_transaction, is_mid);
+        journaling.opened += i32::from(is_mid) - i32::from(was_mid);
+        journaling.has_transacted |= is_mid || was_mid;
         self.shard.take_journal_records(|records, next_version| {
             let Journaling { has_new_layout, has_transacted, opened, .. } = **journaling;
             if !records.is_empty() || has_new_layout || has_transacted {

@@ -17,7 +17,13 @@ impl Pair {
             engine.replicate_transactions(NOW, &mut 1000, wire, |_, transaction| {
                 self.session.end_transaction(transaction);
             });
-            self.post(0);
+            for at in 0..2 {
+                let Node { engine, wire } = &mut self.nodes[at];
+                if engine.coordinator().is_some_and(Coordinator::has_slices) {
+                    engine.coordinate(NOW, wire, |coordinator, turn| coordinator.tick(turn));
+                }
+                self.post(at);
+            }
             self.deliver();
             if self.is_done() && !self.session.has_transaction() {
                 return String::from_utf8_lossy(&std::mem::take(&mut self.out.bytes)).into();
@@ -185,7 +191,9 @@ fn what_no_message_takes_is_refused_and_leaves_nothing() {
         let sources = format!(" {{{tag}}}0").repeat(200);
         let read =
             [format!("SETRANGE {{{tag}}}0 50000 x"), format!("BITOP OR {{{tag}}}1{sources}")];
-        for commands in [transaction(many), transaction(long), transaction(read.into_iter())] {
+        let refused = [transaction(many), transaction(read.into_iter()), transaction(long)];
+        // Where keys have one copy, no replica is sent what the last one changes.
+        for commands in refused.into_iter().take(if replication.0 == 1 { 2 } else { 3 }) {
             assert!(pair.ask(&commands).ends_with("nothing was performed\r\n"));
             assert_eq!(
                 pair.say(&format!("MGET {{{tag}}}0 {{{tag}}}1")),

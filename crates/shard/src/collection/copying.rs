@@ -14,7 +14,7 @@ const COPIED_BYTES_MAX: usize = 8 << 20;
 /// The same if it can be copied in pieces instead.
 const SHORT_COPY_BYTES_MAX: usize = 64 << 10;
 const TOO_LARGE: &[u8] =
-    b"-ERR collections of more than 8 MiB are copied and renamed only by a standalone node, outside MULTI\r\n";
+    b"-ERR collections of more than 8 MiB are copied and renamed only outside MULTI and scripts\r\n";
 
 impl Shard {
     /// Answers with a copy of a collection and its deadline; with nothing if there is none. With an argument, a long

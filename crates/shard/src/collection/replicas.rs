@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::checkpoint::Checkpoint;
+use super::checkpoint::Checkpoints;
 use super::moving::{Export, Import};
 use crate::item::{self, Head, STALE, WON};
 use crate::record::naming;
@@ -25,7 +25,7 @@ pub(crate) struct Replication {
     pub(super) imports: Vec<Import>,
     /// The number of the latest of either.
     pub(super) last_number: u64,
-    pub(super) checkpoints: Vec<Checkpoint>,
+    pub(crate) checkpoints: Checkpoints,
     /// Until when fields that have expired are not swept.
     pub(super) spares_fields_until: Instant,
     /// Whether the last command has changed its collection.
@@ -46,7 +46,7 @@ impl Replication {
     /// Whether anybody has to hear of a block before it changes.
     #[inline]
     pub(super) fn watches_blocks(&self) -> bool {
-        !self.exports.is_empty() || !self.checkpoints.is_empty()
+        !self.exports.is_empty() || !self.checkpoints.are_none()
     }
 }
 

@@ -1,6 +1,7 @@
 //! What other nodes say of a time that is still far away.
 
 use super::*;
+use crate::flushed::Flushed;
 use crate::version::CLOCKS_DIFFER_MAX;
 use ringlane_types::key::Databases;
 

@@ -1,137 +1,308 @@
 //! A replica's side of transactions: it promises for all keys or none, and applies all records or none.
+//!
+//! A message that is too much for one turn is gone through in slices, while its tag is held (`holding`).
 
 use super::super::replica::{reply_read, reply_write};
+use super::work::{
+    ARGUMENT_BYTES_PER_WORK, Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK,
+};
 use super::{Coordinator, Effects, Lead, Peer, ReplicaStore, Turn, Version};
 use crate::amendment::SentAmendment;
+use crate::identity::NodeKey;
 use crate::message::{Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome};
+use crate::record::Record;
+use crate::store::{Merged, SliceMark};
+use ringlane_ring::Point;
+use ringlane_types::key::Key;
+
+/// A message that is gone through in slices.
+#[derive(Debug)]
+pub(in crate::coordinator) struct ReplicaWork {
+    /// Where its keys are on the ring.
+    pub point: Point,
+    entries: Vec<u8>,
+    pass: Pass,
+}
+
+/// How far a replica has come with the entries of a message.
+#[derive(Debug)]
+struct Pass {
+    from: Peer,
+    /// Who waits for the reply, unless its link is gone.
+    operation: Option<OperationId>,
+    version: Version,
+    /// Where the next entry begins.
+    at: usize,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// Promises, and collects the records that are newer than the reader knows, as many as one message takes.
+    Promising { records: Vec<u8>, is_complete: bool },
+    /// Looks whether a key forbids a write, or cannot be made of what is here.
+    Judging { is_promised: bool, is_behind: bool },
+    /// Stores the records. Of the next one, if it is an amendment, this many bytes of commands have been repeated.
+    Applying { outcome: WriteOutcome, repeated: usize },
+}
+
+impl ReplicaWork {
+    /// Bytes that it holds.
+    pub(in crate::coordinator) fn bytes(&self) -> usize {
+        match &self.pass.stage {
+            Stage::Promising { records, .. } => self.entries.len() + records.len(),
+            _ => self.entries.len(),
+        }
+    }
+
+    /// It is completed without a reply if that would go to `node`.
+    pub(in crate::coordinator) fn forget(&mut self, node: NodeKey) {
+        self.pass.operation.take_if(|_| self.pass.from.node == node);
+    }
+}
+
+/// What it counts as to go through an entry.
+fn work_of(entry: &Entry<'_>) -> usize {
+    match &entry.record {
+        None => LOOK_WORK,
+        Some(record) if SentAmendment::of(record).is_some() => {
+            REQUEST_WORK + record.value_bytes() / ARGUMENT_BYTES_PER_WORK
+        }
+        Some(record) => REQUEST_WORK + record.value_bytes() / COPIED_BYTES_PER_WORK,
+    }
+}
 
 impl Coordinator {
-    /// Handles a message about the keys of a transaction.
+    /// Handles a message about the keys of a transaction, which was read from `bytes`.
     #[cold]
     pub(in crate::coordinator) fn transaction_message<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
-        message: &TransactionMessage<'_>,
+        (message, bytes): (&TransactionMessage<'_>, &[u8]),
         turn: &mut Turn<'_, S, O>,
     ) {
-        let own = self.view().map(|view| view.stamp());
-        let keys = |entries| Entry::all(entries).map(|entry| entry.key);
-        match *message {
-            TransactionMessage::Read { operation, stamp, promise, entries } => {
-                let refusal = if own != Some(stamp) {
-                    Err(ReadOutcome::OtherView(own.unwrap_or(0)))
-                } else if self.fetch_ahead(keys(entries), turn) {
-                    Err(ReadOutcome::NotReady)
-                } else {
-                    keys(entries).try_for_each(|key| self.promise(key, promise, turn))
-                };
-                match refusal {
-                    Ok(()) => self.reply_with_records(from, operation, entries, turn),
-                    Err(outcome) => reply_read(from, operation, outcome, turn),
-                }
-            }
+        let (operation, stamp, version, entries, stage) = match *message {
             TransactionMessage::Records { operation, is_complete, entries } => {
-                self.records_arrived(from, operation, (entries, is_complete), turn);
+                return self.records_arrived(from, operation, (entries, is_complete), turn);
+            }
+            TransactionMessage::Read { operation, stamp, promise, entries } => {
+                let stage = Stage::Promising { records: Vec::new(), is_complete: true };
+                (operation, stamp, promise, entries, stage)
             }
             TransactionMessage::Write { operation, stamp, version, is_promised, entries } => {
-                let outcome = if own != Some(stamp) {
-                    WriteOutcome::OtherView(own.unwrap_or(0))
-                } else if self.fetch_ahead(keys(entries), turn) {
-                    WriteOutcome::NotReady
+                let stage = Stage::Judging { is_promised, is_behind: false };
+                (operation, stamp, version, entries, stage)
+            }
+        };
+        let mut work = 0;
+        let is_long = Entry::all(entries).any(|entry| {
+            work += work_of(&entry);
+            work > self.settings.slice_work
+        });
+        if is_long && !self.may_hold(turn) {
+            return self.defer(from, bytes);
+        }
+        let own = self.view().map(|view| view.stamp());
+        let refusal = if own != Some(stamp) {
+            let own = own.unwrap_or(0);
+            Some((ReadOutcome::OtherView(own), WriteOutcome::OtherView(own)))
+        } else if self.fetch_ahead(Entry::all(entries).map(|entry| entry.key), turn) {
+            Some((ReadOutcome::NotReady, WriteOutcome::NotReady))
+        } else {
+            let is_ahead = self.clock.observe(version, turn.now).is_err();
+            is_ahead.then_some((ReadOutcome::NotReady, WriteOutcome::ClockAhead))
+        };
+        match (refusal, &stage) {
+            (Some((read, _)), Stage::Promising { .. }) => reply_read(from, operation, read, turn),
+            (Some((_, write)), _) => reply_write(from, operation, write, turn),
+            (None, _) => {
+                let mut pass = Pass { from, operation: Some(operation), version, at: 0, stage };
+                if let Some(first) = Entry::all(entries).next().filter(|_| is_long) {
+                    let (point, entries) = (self.point_of(first.key), entries.to_vec());
+                    self.hold_as_replica(Box::new(ReplicaWork { point, entries, pass }));
                 } else {
-                    self.take_transaction((from, entries), version, is_promised, turn)
-                };
-                reply_write(from, operation, outcome, turn);
+                    let budget = &mut Budget::new(Pace::Settle, 0, turn);
+                    while !self.take_entry(&mut pass, entries, budget, turn) {}
+                }
             }
         }
     }
 
-    /// Replies with the records that are newer than the reader knows, as many as one message takes.
-    fn reply_with_records<S: ReplicaStore, O: Effects>(
+    /// Does the next slice of a message.
+    pub(in crate::coordinator) fn continue_as_replica<S: ReplicaStore, O: Effects>(
         &mut self,
-        to: Peer,
-        operation: OperationId,
-        asked: &[u8],
+        mut work: Box<ReplicaWork>,
+        pace: Pace,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let (mut entries, mut is_complete) = (Vec::new(), true);
-        for Entry { key, known, .. } in Entry::all(asked) {
-            let record = self.attempts.disclose(key, turn.store, turn.now);
-            let Some(newer) = record.filter(|record| record.version > known) else { continue };
-            let bytes = entries.len() + key.len() + newer.value_bytes();
-            if !entries.is_empty() && bytes > self.settings.transaction_bytes_max {
-                is_complete = false;
-                break;
+        let budget = &mut Budget::new(pace, self.settings.slice_work, turn);
+        turn.store.note_slice(SliceMark::Begins);
+        while !budget.is_spent(turn) {
+            if self.take_entry(&mut work.pass, &work.entries, budget, turn) {
+                return turn.store.note_slice(SliceMark::Ends);
             }
-            Entry { key, known, record }.write(&mut entries);
         }
-        if entries.len() > self.settings.long_bytes && !turn.effects.takes_long_answer(to) {
-            return reply_read(to, operation, ReadOutcome::NotReady, turn);
-        }
-        if let Some(out) = turn.effects.buffer_for(to) {
-            TransactionMessage::Records { operation, is_complete, entries: &entries }.write(out);
-        }
+        let is_whole = !matches!(work.pass.stage, Stage::Applying { .. });
+        turn.store.note_slice(if is_whole { SliceMark::Ends } else { SliceMark::Pauses });
+        self.hold_as_replica(work);
     }
 
-    /// Applies a transaction, unless one of its keys forbids that.
+    /// Goes through the next entry, or a part of it. True if the message has been answered.
+    fn take_entry<S: ReplicaStore, O: Effects>(
+        &mut self,
+        pass: &mut Pass,
+        entries: &[u8],
+        budget: &mut Budget,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let Some((entry, next)) = Entry::at(entries, pass.at) else {
+            return self.end_stage(pass, turn);
+        };
+        let Pass { from, operation, version, .. } = *pass;
+        budget.spend(LOOK_WORK);
+        match &mut pass.stage {
+            Stage::Promising { records, is_complete } => {
+                if let Err(outcome) = self.promise(entry.key, version, turn) {
+                    operation.into_iter().for_each(|id| reply_read(from, id, outcome, turn));
+                    return true;
+                }
+                let before = records.len();
+                *is_complete = *is_complete && self.add_newer(&entry, records, turn);
+                budget.spend(LOOK_WORK + (records.len() - before) / COPIED_BYTES_PER_WORK);
+            }
+            Stage::Judging { is_promised, is_behind } => {
+                if let Some(newer) = self.conflict_of(&entry, (version, *is_promised), turn) {
+                    let outcome = WriteOutcome::Conflict(newer);
+                    operation.into_iter().for_each(|id| reply_write(from, id, outcome, turn));
+                    return true;
+                }
+                *is_behind |= self.catches_up_with((from, &entry), turn);
+            }
+            Stage::Applying { outcome, repeated } => {
+                if let Some(record) = &entry.record {
+                    match self.apply_part((from, entry.key), record, repeated, budget, turn) {
+                        None => return false,
+                        Some(WriteOutcome::Applied | WriteOutcome::Superseded(_)) => {}
+                        Some(failure) => *outcome = failure,
+                    }
+                }
+                *repeated = 0;
+            }
+        }
+        pass.at = next;
+        false
+    }
+
+    /// All entries have been gone through. True if that answers the message.
+    fn end_stage<S: ReplicaStore, O: Effects>(
+        &mut self,
+        pass: &mut Pass,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let to = pass.from;
+        match (&pass.stage, pass.operation) {
+            (Stage::Judging { is_behind: false, .. }, _) => {
+                pass.stage = Stage::Applying { outcome: WriteOutcome::Applied, repeated: 0 };
+                pass.at = 0;
+                return false;
+            }
+            (_, None) => {}
+            (Stage::Judging { .. }, Some(id)) => reply_write(to, id, WriteOutcome::Behind, turn),
+            (Stage::Applying { outcome, .. }, Some(id)) => reply_write(to, id, *outcome, turn),
+            (&Stage::Promising { records: ref entries, is_complete }, Some(operation)) => {
+                if entries.len() > self.settings.long_bytes && !turn.effects.takes_long_answer(to) {
+                    reply_read(to, operation, ReadOutcome::NotReady, turn);
+                } else if let Some(out) = turn.effects.buffer_for(to) {
+                    TransactionMessage::Records { operation, is_complete, entries }.write(out);
+                }
+            }
+        }
+        true
+    }
+
+    /// Adds the record of a key to `records` if it is newer than the reader knows. False if there is no room for it.
+    fn add_newer<S: ReplicaStore, O: Effects>(
+        &mut self,
+        &Entry { key, known, .. }: &Entry<'_>,
+        records: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let record = self.attempts.disclose(key, turn.store, turn.now);
+        let Some(newer) = record.filter(|record| record.version > known) else { return true };
+        let bytes = records.len() + key.len() + newer.value_bytes();
+        let fits = records.is_empty() || bytes <= self.settings.transaction_bytes_max;
+        if fits {
+            Entry { key, known, record }.write(records);
+        }
+        fits
+    }
+
+    /// The version by which a key forbids the transaction of `version`, if it does.
     ///
     /// A newer record does not: it is a blind write, which simply comes after the transaction. One that was computed
     /// without the transaction has left a promise with some replica of every write quorum. But promises do not
     /// outlast their view, so this holds only if the transaction `is_promised` in the present one.
-    fn take_transaction<S: ReplicaStore, O: Effects>(
-        &mut self,
-        (from, entries): (Peer, &[u8]),
-        version: Version,
-        is_promised: bool,
+    fn conflict_of<S: ReplicaStore, O: Effects>(
+        &self,
+        &Entry { key, known, record }: &Entry<'_>,
+        (version, is_promised): (Version, bool),
         turn: &mut Turn<'_, S, O>,
-    ) -> WriteOutcome {
-        if self.clock.observe(version, turn.now).is_err() {
-            return WriteOutcome::ClockAhead;
+    ) -> Option<Version> {
+        let held = turn.held_version(key);
+        if held > known && held < version || held > version && !is_promised {
+            return Some(held);
         }
-        for Entry { key, known, record } in Entry::all(entries) {
-            let held = turn.held_version(key);
-            if held > known && held < version {
-                return WriteOutcome::Conflict(held);
-            }
-            if held > version && !is_promised {
-                return WriteOutcome::Conflict(held);
-            }
-            if let Some(promised) = record.and(self.promise_against(key, version)) {
-                return WriteOutcome::Conflict(promised);
-            }
-        }
-        if self.catches_up_with((from, entries), turn) {
-            return WriteOutcome::Behind;
-        }
-        let mut outcome = WriteOutcome::Applied;
-        for Entry { key, record, .. } in Entry::all(entries) {
-            match record.map(|record| self.store_write((from, key), &record, turn)) {
-                None | Some(WriteOutcome::Applied | WriteOutcome::Superseded(_)) => {}
-                Some(failure) => outcome = failure,
-            }
-        }
-        outcome
+        record.and_then(|_| self.promise_against(key, version))
     }
 
-    /// Begins to catch up with the large collections among `entries` that cannot be made of those here. Returns
-    /// whether there are any.
+    /// Begins to catch up if an entry is a large collection that cannot be made of the one here. Returns whether it is.
     fn catches_up_with<S: ReplicaStore, O: Effects>(
         &mut self,
-        (from, entries): (Peer, &[u8]),
+        (from, &Entry { key, record, .. }): (Peer, &Entry<'_>),
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let mut is_behind = false;
-        for Entry { key, record, .. } in Entry::all(entries) {
-            let Some(record) = record.map(|record| record.at(turn.now)) else { continue };
-            let held = turn.store.read(key, turn.now);
-            let lacks =
-                SentAmendment::of(&record).map_or(record.is_large(), |it| !it.fits(held.as_ref()));
-            let newest = held.map_or(Version::NONE, |held| held.version);
-            if lacks && record.version > newest.max(self.vouched.flushed.upto(key.database)) {
-                self.duties().shared.catch_up(key, Lead::urgent(from, record.version), turn.now);
-                is_behind = true;
-            }
+        let Some(record) = record.map(|record| record.at(turn.now)) else { return false };
+        let held = turn.store.read(key, turn.now);
+        let lacks =
+            SentAmendment::of(&record).map_or(record.is_large(), |it| !it.fits(held.as_ref()));
+        let newest = held.map_or(Version::NONE, |held| held.version);
+        let is_behind =
+            lacks && record.version > newest.max(self.vouched.flushed.upto(key.database));
+        if is_behind {
+            self.duties().shared.catch_up(key, Lead::urgent(from, record.version), turn.now);
         }
         is_behind
+    }
+
+    /// Stores a record; of an amendment the commands behind those that are `repeated`, or some. `None` if more follow.
+    fn apply_part<S: ReplicaStore, O: Effects>(
+        &mut self,
+        (from, key): (Peer, Key<'_>),
+        record: &Record<'_>,
+        repeated: &mut usize,
+        budget: &mut Budget,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<WriteOutcome> {
+        let (is_first, mut bytes) = (*repeated == 0, Vec::new());
+        // A slice has several, since a short command may take long.
+        let part_bytes = self.settings.slice_work * ARGUMENT_BYTES_PER_WORK / 8;
+        let (part, next) = SentAmendment::part_of(record, *repeated, part_bytes, &mut bytes);
+        budget.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
+        let merged = match is_first {
+            true => turn.store.merge(key, &part, turn.now),
+            false => turn.store.amend_further(key, &part, turn.now),
+        };
+        match (merged, next) {
+            (Merged::Stored, Some(next)) => {
+                *repeated = next;
+                None
+            }
+            (Merged::Behind, _) if !is_first => {
+                // What is here must not pass for the whole of its version.
+                turn.store.forget(key, record.version);
+                Some(WriteOutcome::NoMemory)
+            }
+            _ => Some(self.outcome_of_merge(merged, (from, key), record, turn.now)),
+        }
     }
 }

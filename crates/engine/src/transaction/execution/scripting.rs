@@ -90,24 +90,52 @@ impl ScriptHost {
     }
 }
 
-/// A script that runs as a leg of a transaction.
-pub(crate) struct ScriptProgram {
+/// The interpreter of a program, once that has taken one. It goes back to the pool of `core` with this.
+struct LentRunner {
     host: Arc<ScriptHost>,
-    /// Whose interpreter it takes, when it is due.
     core: u32,
-    call: Option<ScriptCall<Vec<u8>>>,
     runner: Option<Box<Runner>>,
+}
+
+impl LentRunner {
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        self.runner.as_mut().expect("it has begun").next(&self.host, context)
+    }
+
+    fn answered(&mut self, response: &Response<'_>) {
+        self.runner.as_mut().expect("it has asked").answered(&self.host, response);
+    }
+}
+
+impl Drop for LentRunner {
+    fn drop(&mut self) {
+        self.runner.take().into_iter().for_each(|runner| self.host.end(self.core, runner));
+    }
+}
+
+impl std::fmt::Debug for LentRunner {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("LentRunner").field("core", &self.core).finish_non_exhaustive()
+    }
+}
+
+/// A script that runs as a leg of a transaction.
+#[derive(Debug)]
+pub(crate) struct ScriptProgram {
+    /// It takes an interpreter when it is due.
+    lent: LentRunner,
+    call: Option<ScriptCall<Vec<u8>>>,
 }
 
 impl ScriptProgram {
     pub(crate) fn new(host: Arc<ScriptHost>, core: u32, call: ScriptCall<Arguments<'_>>) -> Self {
         let arguments = call.arguments.0.to_vec();
-        Self { host, core, call: Some(call.with(arguments)), runner: None }
+        Self { lent: LentRunner { host, core, runner: None }, call: Some(call.with(arguments)) }
     }
 
     /// One that has begun already.
     pub(crate) fn of(host: Arc<ScriptHost>, core: u32, runner: Box<Runner>) -> Self {
-        Self { host, core, call: None, runner: Some(runner) }
+        Self { lent: LentRunner { host, core, runner: Some(runner) }, call: None }
     }
 }
 
@@ -121,28 +149,17 @@ impl<A> ScriptCall<A> {
 impl Program for ScriptProgram {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
         if let Some(call) = self.call.take() {
-            self.runner = Some(self.host.begin(self.core, call.with(Arguments(&call.arguments))));
+            let LentRunner { host, core, runner } = &mut self.lent;
+            *runner = Some(host.begin(*core, call.with(Arguments(&call.arguments))));
             return ProgramStep::Worked(Runner::beginning_requests(
                 call.command,
                 call.arguments.len(),
             ));
         }
-        self.runner.as_mut().expect("it has begun").next(&self.host, context)
+        self.lent.next(context)
     }
 
     fn answered(&mut self, response: &Response<'_>) {
-        self.runner.as_mut().expect("it has asked").answered(&self.host, response);
-    }
-}
-
-impl Drop for ScriptProgram {
-    fn drop(&mut self) {
-        self.runner.take().into_iter().for_each(|runner| self.host.end(self.core, runner));
-    }
-}
-
-impl std::fmt::Debug for ScriptProgram {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("ScriptProgram").field("core", &self.core).finish_non_exhaustive()
+        self.lent.answered(response);
     }
 }

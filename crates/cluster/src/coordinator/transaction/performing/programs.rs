@@ -1,6 +1,6 @@
 //! [Programs](ringlane_types::program) as steps of a transaction. Replicas get what their requests have done.
 
-use super::{Coordinator, Effects, Refusal, ReplicaStore, Run, Turn};
+use super::{Answered, Coordinator, Effects, Refusal, ReplicaStore, Steps, Turn, Work};
 use ringlane_types::call::Arguments;
 use ringlane_types::codec;
 use ringlane_types::data::Data;
@@ -8,76 +8,80 @@ use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::{Allowance, Request, Response};
 
-/// Most that the programs of a transaction compute, in requests. What these do to the store has a limit of its own.
-const COMPUTED_MAX: usize = 24 << 10;
-/// What a request of a program counts as.
-const REQUEST_WORK: usize = 4;
-/// Room of a program, which it has for one turn only, in times of the longest transaction.
+/// Room of a program, in times of the longest transaction. A core has one at work.
 const ROOM_TIMES: usize = 4;
 const NO_SCRIPTS: &[u8] =
     b"-ERR the node of the keys runs no scripts: start all with --scripts on\r\n";
 const NO_KEY: &[u8] = b"-ERR a key has 1 to 65535 bytes\r\n";
 
 impl Coordinator {
-    /// Runs the script that a step stands for, and appends its answer.
-    pub(super) fn run_script<S: ReplicaStore, O: Effects>(
+    /// Begins the script that a step stands for.
+    pub(super) fn begin_script<S: ReplicaStore, O: Effects>(
         &mut self,
-        run: &mut Run<'_>,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
         (step, database): (Arguments<'_>, Database),
-        answers: &mut Vec<u8>,
+        answer: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
-    ) -> Result<(), Refusal> {
-        let Some(mut program) = turn.effects.script(step, database) else {
-            codec::append_response(&Response::Data(Data(NO_SCRIPTS)), answers);
-            return Ok(());
+    ) -> Result<Answered, Refusal> {
+        let Some(program) = turn.effects.script(step, database) else {
+            codec::append_response(&Response::Data(Data(NO_SCRIPTS)), answer);
+            return Ok(Answered::Yes);
         };
-        self.run_program(run, (&mut *program, database), answers, turn)
+        self.begin_program(steps, program);
+        self.run_program(steps, work, database, answer, turn)
     }
 
-    /// Runs a program that begins in `database` to its end, and appends its answer.
+    /// Makes `program` that of the present step.
+    pub(super) fn begin_program(&self, steps: &mut Steps, program: Box<dyn Program>) {
+        steps.program = Some((program, ROOM_TIMES * self.settings.transaction_bytes_max));
+        steps.has_programs = true;
+    }
+
+    /// Goes on with the program of the present step, which began in `database`, until it has appended its answer or
+    /// the slice is over.
     pub(super) fn run_program<S: ReplicaStore, O: Effects>(
         &mut self,
-        run: &mut Run<'_>,
-        (program, database): (&mut dyn Program, Database),
-        answers: &mut Vec<u8>,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        database: Database,
+        answer: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
-    ) -> Result<(), Refusal> {
-        let answer_bytes_max = self.settings.transaction_bytes_max;
-        let (now, room) = (turn.now, ROOM_TIMES * answer_bytes_max);
+    ) -> Result<Answered, Refusal> {
+        let (mut program, room) = steps.program.take().expect("it has begun");
         let context = ProgramContext {
-            now,
+            now: turn.now,
             room,
             room_max: room,
-            answer_bytes_max,
+            answer_bytes_max: self.settings.transaction_bytes_max,
             hash_seed: 0,
             core_count: 1,
         };
         let mut response = Vec::new();
-        run.has_programs = true;
-        while run.computed <= COMPUTED_MAX {
+        while !work.budget.is_spent(turn) {
             match program.next(&context) {
-                ProgramStep::Worked(requests) => run.computed += requests.max(1) as usize,
-                ProgramStep::NeedsRoom(_) => break,
-                ProgramStep::Done(answer) => {
-                    codec::append_response(&answer, answers);
-                    return Ok(());
+                ProgramStep::Worked(requests) => work.budget.spend(requests.max(1) as usize),
+                ProgramStep::NeedsRoom(_) => return Err(Refusal::TooLarge),
+                ProgramStep::Done(response) => {
+                    codec::append_response(&response, answer);
+                    return Ok(Answered::Yes);
+                }
+                ProgramStep::Ask(Ask { key, .. }) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => {
+                    work.budget.spend(1);
+                    program.answered(&Response::Data(Data(NO_KEY)));
                 }
                 ProgramStep::Ask(Ask { key, database: other, operation, told }) => {
-                    run.computed += REQUEST_WORK;
-                    if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-                        program.answered(&Response::Data(Data(NO_KEY)));
-                        continue;
-                    }
                     let hash = self.hash(Key { database: other.unwrap_or(database), bytes: key });
                     let request = Request { key, hash, operation }.with_allowance(Allowance::FULL);
                     let noted = turn.store.changes_noted();
                     response.clear();
-                    self.perform_request(run, &request, &mut response, turn)?;
+                    self.perform_request(&mut steps.is_trial, work, &request, &mut response, turn)?;
                     turn.store.tell_changes(noted, told);
                     program.answered(&codec::decode_response(&response).expect("of the store"));
                 }
             }
         }
-        Err(Refusal::TooLarge)
+        steps.program = Some((program, room));
+        Ok(Answered::NotYet)
     }
 }

@@ -1,4 +1,4 @@
-//! A script as a step of a transaction in a cluster, which the coordinator of its keys runs in one turn.
+//! A script as a step of a transaction in a cluster, which the coordinator of its keys runs.
 //!
 //! That may be on another node, which knows neither the script nor the user. So the step brings all it needs:
 //!
@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Runner, ScriptCall, ScriptHost};
+use super::{LentRunner, ScriptCall, ScriptHost};
 use crate::adjusting::limit_deadline;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_types::call::{Arguments, integer};
@@ -21,8 +21,6 @@ use ringlane_types::request::Response;
 use ringlane_types::time::Deadline;
 use ringlane_types::users::{Rights, User};
 
-/// For how many requests a slice counts: a coordinator gives up on a script after about a hundred.
-const SLICE_REQUESTS: u32 = 256;
 /// Stands for rights without limits, which no list of rules begins like.
 const UNLIMITED: &str = "*";
 
@@ -81,49 +79,27 @@ impl ScriptHost {
             Some((text, seed)),
         );
         let default_ttl = default_ttl.map(|seconds| Duration::from_secs(seconds.into()));
-        Some(Box::new(StepProgram {
-            host: Arc::clone(self),
-            core,
-            runner: Some(runner),
-            default_ttl,
-        }))
+        let lent = LentRunner { host: Arc::clone(self), core, runner: Some(runner) };
+        Some(Box::new(StepProgram { lent, default_ttl }))
     }
 }
 
+#[derive(Debug)]
 struct StepProgram {
-    host: Arc<ScriptHost>,
-    core: u32,
-    /// `None` only while it is dropped.
-    runner: Option<Box<Runner>>,
+    lent: LentRunner,
     default_ttl: Option<Duration>,
 }
 
 impl Program for StepProgram {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
-        let mut step = self.runner.as_mut().expect("it is there").next(&self.host, context);
-        match (&mut step, self.default_ttl) {
-            (ProgramStep::Worked(requests @ u32::MAX), _) => *requests = SLICE_REQUESTS,
-            (ProgramStep::Ask(ask), Some(ttl)) => {
-                limit_deadline(&mut ask.operation, Deadline::at(context.now.after(ttl)));
-            }
-            _ => {}
+        let mut step = self.lent.next(context);
+        if let (ProgramStep::Ask(ask), Some(ttl)) = (&mut step, self.default_ttl) {
+            limit_deadline(&mut ask.operation, Deadline::at(context.now.after(ttl)));
         }
         step
     }
 
     fn answered(&mut self, response: &Response<'_>) {
-        self.runner.as_mut().expect("it is there").answered(&self.host, response);
-    }
-}
-
-impl Drop for StepProgram {
-    fn drop(&mut self) {
-        self.runner.take().into_iter().for_each(|runner| self.host.end(self.core, runner));
-    }
-}
-
-impl std::fmt::Debug for StepProgram {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("StepProgram").field("core", &self.core).finish_non_exhaustive()
+        self.lent.answered(response);
     }
 }

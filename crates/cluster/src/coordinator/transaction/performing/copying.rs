@@ -1,0 +1,89 @@
+//! The step that copies a value, for COPY, RENAME and MOVE. A large collection goes a piece at a time.
+
+use super::{Answered, Coordinator, Effects, Refusal, ReplicaStore, Steps, Turn, Work};
+use ringlane_programs::Copying;
+use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::codec;
+use ringlane_types::data::{Data, DataItem};
+use ringlane_types::key::Key;
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::request::{Body, Operation as Command, Request, Response, Store, StoreMode};
+
+impl Coordinator {
+    /// Has the store `request` put what `source` holds, and appends its response. If it `moves`, a later step
+    /// removes the source.
+    pub(super) fn copy_value<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        (source, request, moves): (Key<'_>, &Request<'_>, bool),
+        answer: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<Answered, Refusal> {
+        let Command::Store(store) = request.operation else {
+            unreachable!("the caller has looked")
+        };
+        if steps.program.is_some() {
+            return self.copy_pieces(steps, work, request, answer, turn);
+        }
+        let record = self.attempts.disclose(source, turn.store, turn.now);
+        let Some((record, live)) = record.as_ref().and_then(|it| Some((it, it.visible(turn.now)?)))
+        else {
+            return Ok(Answered::Never);
+        };
+        if !record.is_collection() {
+            let (value, flags, deadline) = (live.value.to_vec(), live.flags, live.deadline);
+            let store = Store { value: Body::Bytes(&value), flags, deadline, ..store };
+            let request = Request { operation: Command::Store(store), ..*request };
+            self.perform_request(&mut steps.is_trial, work, &request, answer, turn)?;
+            return Ok(Answered::Yes);
+        }
+        let is_large = record.is_large();
+        let target = turn.store.read(request.full_key(), turn.now);
+        if store.mode == StoreMode::Add && target.is_some_and(|it| it.visible(turn.now).is_some()) {
+            codec::append_response(&Response::NotStored, answer);
+            return Ok(Answered::Yes);
+        }
+        if is_large {
+            let event = if moves { KeyEvent::RenameTo } else { KeyEvent::CopyTo };
+            let copying = Copying::new((source, request.full_key()), (false, true), event);
+            steps.program = Some((Box::new(copying), self.settings.transaction_bytes_max));
+            return self.copy_pieces(steps, work, request, answer, turn);
+        }
+        let call = |function, list| Command::Call(Call::new(function, Arguments(list)));
+        let (mut copied, mut list) = (Vec::new(), Vec::new());
+        let operation = call(Function::CopyOut, b"");
+        let copy_out = Request { key: source.bytes, hash: self.hash(source), operation };
+        self.perform_request(&mut steps.is_trial, work, &copy_out, &mut copied, turn)?;
+        let Ok(Response::Data(mut data)) = codec::decode_response(&copied) else {
+            return Err(Refusal::NoMemory);
+        };
+        let Some(DataItem::Bytes(copy)) = data.next() else { return Err(Refusal::TooLarge) };
+        Arguments::push(&mut list, copy);
+        let copy_in = Request { operation: call(Function::CopyIn, &list), ..*request };
+        self.perform_request(&mut steps.is_trial, work, &copy_in, answer, turn)?;
+        Ok(Answered::Yes)
+    }
+
+    /// Goes on with the program that copies, and answers for it like a store.
+    fn copy_pieces<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        request: &Request<'_>,
+        answer: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<Answered, Refusal> {
+        let mut own = Vec::new();
+        let answered = self.run_program(steps, work, request.database(), &mut own, turn)?;
+        if let Answered::Yes = answered {
+            // Else the source has gone meanwhile, or the target has found no room.
+            let Ok(Response::Data(Data(b":1\r\n"))) = codec::decode_response(&own) else {
+                return Err(Refusal::NoMemory);
+            };
+            let stored = Response::Stored { cas: work.version.0, value_bytes: 0 };
+            codec::append_response(&stored, answer);
+        }
+        Ok(answered)
+    }
+}

@@ -1,0 +1,317 @@
+//! A transaction on the coordinator's own store, from stage to stage: all of it, or nothing. It can pause anywhere.
+//!
+//! ```text
+//! Preparing -> Performing -> Collecting -> Committing -> sent to the replicas
+//!     '------------'-------------'-------> Removing -> Restoring -> refused, or begun again
+//! ```
+
+use super::performing::Steps;
+use super::work::{Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Refusal, Work};
+use super::{Coordinator, Effects, Entry, KeyState, Members, ReplicaStore, Transaction, Turn};
+use crate::coordinator::operation::{Ending, Operation, Step, Task};
+use crate::coordinator::phase::Phase;
+use crate::store::SliceMark;
+use crate::version::Version;
+use ringlane_types::codec;
+use ringlane_types::data::Data;
+use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
+use ringlane_types::transaction::{TOO_LARGE, TransactionOutcome, steps_of};
+
+/// This part of the operation timeout is left to the replicas, or to the way back of a refusal.
+const SPARED_PART: u32 = 4;
+/// One that has spent its time waiting may still run for this part.
+const GRACE_PART: u32 = 16;
+
+const OTHER_TAG: &[u8] =
+    b"-CROSSSLOT in a cluster all keys of a command have one {tag}: nothing was performed\r\n";
+const TOO_SLOW: &[u8] =
+    b"-ERR it takes longer than --operation-timeout allows: nothing was performed\r\n";
+
+/// What is being done. All but `Performing` go through the keys.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// Looks whether anything has happened to them since replicas have promised its version.
+    Preparing,
+    Performing,
+    /// Makes what replicas are sent.
+    Collecting,
+    Committing,
+    /// All new records go first, since the former ones may need their memory.
+    Removing(Refusal),
+    Restoring(Refusal),
+}
+
+/// How far a transaction has come.
+#[derive(Debug)]
+pub(in crate::coordinator) struct Run {
+    stage: Stage,
+    /// The key that is next in this stage.
+    at: usize,
+    members: Members,
+    began: Instant,
+    is_overtaken: bool,
+    /// Bytes of the values that its keys have.
+    value_bytes: usize,
+    steps: Steps,
+}
+
+impl Run {
+    /// One that begins `now`, for these replicas.
+    pub(super) fn new(members: Members, now: Instant) -> Self {
+        Self {
+            stage: Stage::Preparing,
+            at: 0,
+            members,
+            began: now,
+            is_overtaken: false,
+            value_bytes: 0,
+            steps: Steps::default(),
+        }
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        (self.stage, self.at) = (stage, 0);
+    }
+
+    /// Begins to undo it, unless its outcome is decided.
+    fn refuse<S: ReplicaStore, O>(&mut self, refusal: Refusal, turn: &mut Turn<'_, S, O>) {
+        match self.stage {
+            // What its keys say of an earlier run has been undone already.
+            Stage::Preparing => (self.stage, self.at) = (Stage::Restoring(refusal), usize::MAX),
+            Stage::Performing | Stage::Collecting => {
+                turn.store.end_checkpoints(true, turn.now);
+                let may_pass = self.steps.is_trial && !matches!(refusal, Refusal::TooSlow);
+                self.enter(Stage::Removing(if may_pass { Refusal::Overtaken } else { refusal }));
+            }
+            Stage::Committing | Stage::Removing(_) | Stage::Restoring(_) => {}
+        }
+    }
+}
+
+impl Coordinator {
+    /// Does the next slice of the transaction that holds its tag.
+    pub(in crate::coordinator) fn continue_transaction<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        mut run: Run,
+        pace: Pace,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        turn.store.note_slice(SliceMark::Begins);
+        let timeout = self.settings.retention.operation;
+        if pace == Pace::Settle {
+            run.refuse(Refusal::Overtaken, turn);
+        } else if turn.now.after(timeout / SPARED_PART) >= task.asked.until
+            && turn.now.since(run.began) >= timeout / GRACE_PART
+        {
+            run.refuse(Refusal::TooSlow, turn);
+        }
+        self.run_slice(operation, run, pace, turn)
+    }
+
+    /// Does a slice that has begun, and what follows if it was the last.
+    pub(super) fn run_slice<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        mut run: Run,
+        pace: Pace,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        let mut transaction = task.transaction.take().expect("only these have steps");
+        transaction.run_bytes = 0;
+        let budget = Budget::new(pace, self.settings.slice_work, turn);
+        let mut work = Work { transaction: &mut transaction, version: task.version, budget };
+        let mut outcome = None;
+        while outcome.is_none() && !work.budget.is_spent(turn) {
+            outcome = self.advance(&mut run, &mut work, task, turn);
+        }
+        turn.store.note_slice(if outcome.is_some() { SliceMark::Ends } else { SliceMark::Pauses });
+        let transaction = task.transaction.insert(transaction);
+        let Some(outcome) = outcome else {
+            transaction.run_bytes = turn.store.undo_bytes() + run.steps.bytes();
+            operation.phase = Phase::Performing;
+            self.hold_for_steps(task, run);
+            return Step::Wait;
+        };
+        let is_written = outcome.is_ok() && transaction.keys(true).next().is_some();
+        let data = match outcome {
+            Ok(()) => Some(TransactionOutcome::Performed(&run.steps.answers).to_data()),
+            Err(Refusal::Overtaken) => return Step::Route,
+            Err(Refusal::Busy) => return Step::End(Ending::Busy),
+            Err(Refusal::Changed) => Some(TransactionOutcome::Changed.to_data()),
+            Err(Refusal::NeedsRoom(it)) => Some(TransactionOutcome::NeedsRoom(it as u32).to_data()),
+            Err(Refusal::OtherTag) => Some(OTHER_TAG.to_vec()),
+            Err(Refusal::TooLarge) => Some(TOO_LARGE.to_vec()),
+            Err(Refusal::TooSlow) => Some(TOO_SLOW.to_vec()),
+            Err(Refusal::NoMemory) => None,
+        };
+        let answer = data.as_ref().map_or(Response::OutOfMemory, |data| Response::Data(Data(data)));
+        task.response.clear();
+        codec::append_response(&answer, &mut task.response);
+        if !is_written {
+            return Step::End(Ending::Performed);
+        }
+        // Each key has a base of its own.
+        let base = self.is_guarded(task.asked.kind).then_some(Version::NONE);
+        self.begin_write(operation, base, &run.members, turn)
+    }
+
+    /// Does a little. Returns the outcome once the store is whole.
+    fn advance<S: ReplicaStore, O: Effects>(
+        &mut self,
+        run: &mut Run,
+        work: &mut Work<'_>,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<Result<(), Refusal>> {
+        let at = Some(run.at).filter(|at| *at < work.transaction.keys.len());
+        run.at += usize::from(at.is_some());
+        let mut done = Ok(());
+        match (run.stage, at) {
+            (Stage::Preparing, Some(at)) => self.prepare_key(run, (work, at), task, turn),
+            (Stage::Preparing, None) => done = self.end_preparation(run, task, turn),
+            (Stage::Performing, _) => done = self.perform_stage(run, work, task, turn),
+            (Stage::Collecting, Some(at)) => done = self.collect_key((work, at), task, turn),
+            (Stage::Collecting, None) => {
+                turn.store.end_checkpoints(false, turn.now);
+                run.enter(Stage::Committing);
+            }
+            (Stage::Committing, Some(at)) => self.commit_key((work, at), task, turn),
+            (Stage::Committing, None) => return Some(Ok(())),
+            (Stage::Removing(_), Some(at)) => {
+                let state = &work.transaction.keys[at];
+                work.budget.spend(if state.prior.is_some() { REQUEST_WORK } else { 0 });
+                state.remove(work.version, turn);
+            }
+            (Stage::Removing(refusal), None) => run.enter(Stage::Restoring(refusal)),
+            (Stage::Restoring(_), Some(at)) => {
+                let state = &work.transaction.keys[at];
+                let work_of = |bytes| REQUEST_WORK + bytes / COPIED_BYTES_PER_WORK;
+                work.budget.spend(state.prior.as_ref().map_or(0, |it| work_of(it.value_bytes())));
+                state.restore(turn);
+                work.transaction.reset(at);
+            }
+            (Stage::Restoring(refusal), None) => {
+                work.transaction.end_run(run.steps.has_begun);
+                return Some(Err(refusal));
+            }
+        }
+        done.unwrap_or_else(|refusal| run.refuse(refusal, turn));
+        None
+    }
+
+    fn prepare_key<S: ReplicaStore, O: Effects>(
+        &self,
+        run: &mut Run,
+        (work, at): (&mut Work<'_>, usize),
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        work.budget.spend(LOOK_WORK);
+        work.transaction.reset(at);
+        let KeyState { key, known, is_used, .. } = &mut work.transaction.keys[at];
+        let held = turn.held(key.get());
+        let version = held.map_or(Version::NONE, |held| held.version);
+        run.is_overtaken |= self.is_guarded(task.asked.kind)
+            && (!(*known..work.version).contains(&version)
+                || self.promise_against(key.get(), work.version).is_some());
+        run.value_bytes += held.map_or(0, |held| held.value_bytes);
+        (*known, *is_used) = (version, false);
+    }
+
+    fn end_preparation<S: ReplicaStore, O: Effects>(
+        &mut self,
+        run: &mut Run,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<(), Refusal> {
+        if run.is_overtaken {
+            return Err(Refusal::Overtaken);
+        }
+        if self.holds_too_much(task.asked.origin, run.value_bytes) {
+            return Err(Refusal::Busy);
+        }
+        self.check_steps(steps_in(task), task.allowance().0 as usize, turn)?;
+        run.enter(Stage::Performing);
+        Ok(())
+    }
+
+    fn perform_stage<S: ReplicaStore, O: Effects>(
+        &mut self,
+        run: &mut Run,
+        work: &mut Work<'_>,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<(), Refusal> {
+        if !self.perform_steps(&mut run.steps, work, steps_in(task), turn)? {
+            return Ok(());
+        }
+        run.steps.check_room(task.allowance().0 as usize)?;
+        if run.steps.is_trial {
+            return Err(Refusal::Overtaken);
+        }
+        work.transaction.entries.clear();
+        run.enter(Stage::Collecting);
+        Ok(())
+    }
+
+    /// Adds a key to what replicas are sent, if that stays within one message.
+    fn collect_key<S: ReplicaStore, O: Effects>(
+        &mut self,
+        (work, at): (&mut Work<'_>, usize),
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<(), Refusal> {
+        let Transaction { keys, entries, .. } = &mut *work.transaction;
+        let KeyState { key, known, is_written, draft, .. } = &keys[at];
+        let (key, known, before) = (key.get(), *known, entries.len());
+        let mut record = None;
+        if *is_written {
+            // It may have been evicted since.
+            let written = self.attempts.replicate(key, turn.store, turn.now);
+            let written =
+                written.filter(|it| it.version == work.version).ok_or(Refusal::NoMemory)?;
+            record = draft.as_ref().map(|draft| draft.in_place_of(written));
+        }
+        if self.is_guarded(task.asked.kind) {
+            Entry { key, known, record }.write(entries);
+        }
+        work.budget.spend(LOOK_WORK + (entries.len() - before) / COPIED_BYTES_PER_WORK);
+        if entries.len() > self.settings.effect_bytes_max { Err(Refusal::TooLarge) } else { Ok(()) }
+    }
+
+    /// Does for a key what follows from a write that is about to be sent.
+    fn commit_key<S: ReplicaStore, O: Effects>(
+        &mut self,
+        (work, at): (&mut Work<'_>, usize),
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let KeyState { key, known, is_written, prior, draft, .. } = &work.transaction.keys[at];
+        let Some(draft) = draft.as_ref().filter(|_| *is_written) else { return };
+        let key = key.get();
+        work.budget.spend(2 * LOOK_WORK + draft.bytes() / COPIED_BYTES_PER_WORK);
+        self.revoke_leases(task.id, key, turn);
+        if !self.is_guarded(task.asked.kind) {
+            return;
+        }
+        let written = self.attempts.replicate(key, turn.store, turn.now);
+        if let Some(written) = written.filter(|it| it.version == work.version) {
+            self.remember(key, &draft.in_place_of(written), turn.now);
+        }
+        self.attempts.begin(key, *known, work.version);
+        if prior.as_ref().is_some_and(|prior| prior.get().is_large()) {
+            // Its checkpoint has ended.
+            self.attempts.expose(key);
+        }
+    }
+}
+
+/// The list of steps that `task` asks for.
+fn steps_in(task: &Task) -> &[u8] {
+    let request = codec::decode_request(&task.request).expect("checked at first");
+    steps_of(&request.operation).expect("it is a transaction")
+}

@@ -1,0 +1,65 @@
+//! What a transaction does in one turn, and why it may end there. Work is counted and not timed.
+
+use super::{ReplicaStore, Transaction, Turn, Version};
+
+/// What it counts as to look at a key, and to perform a request or store a record.
+pub(super) const LOOK_WORK: usize = 1;
+pub(super) const REQUEST_WORK: usize = 4;
+/// Bytes that count as one: of the arguments of a command on a collection, and of what is merely copied.
+pub(super) const ARGUMENT_BYTES_PER_WORK: usize = 16;
+pub(super) const COPIED_BYTES_PER_WORK: usize = 512;
+
+/// How far a transaction goes in this turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::coordinator) enum Pace {
+    /// One slice.
+    Slice,
+    /// To where the store is whole, by the shortest way.
+    Settle,
+}
+
+/// Why a transaction changes nothing.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Refusal {
+    Changed,
+    NeedsRoom(usize),
+    TooLarge,
+    TooSlow,
+    NoMemory,
+    Busy,
+    OtherTag,
+    /// It has to begin again: replicas have not promised all its keys, or something newer has come.
+    Overtaken,
+}
+
+/// A transaction during one slice.
+pub(super) struct Work<'t> {
+    pub transaction: &'t mut Transaction,
+    pub version: Version,
+    pub budget: Budget,
+}
+
+/// The work that is left of a slice.
+pub(super) struct Budget {
+    /// `None` if there is no end to it.
+    left: Option<usize>,
+    /// The store's work when the slice began.
+    work_before: u32,
+}
+
+impl Budget {
+    /// One for a slice of `work`, if that is the `pace`.
+    pub(super) fn new<S: ReplicaStore, O>(pace: Pace, work: usize, turn: &Turn<'_, S, O>) -> Self {
+        Self { left: (pace == Pace::Slice).then_some(work), work_before: turn.store.work() }
+    }
+
+    pub(super) fn spend(&mut self, work: usize) {
+        self.left = self.left.map(|left| left.saturating_sub(work));
+    }
+
+    /// Whether the slice is over, with what the store has done for it.
+    pub(super) fn is_spent<S: ReplicaStore, O>(&self, turn: &Turn<'_, S, O>) -> bool {
+        let of_store = turn.store.work().wrapping_sub(self.work_before) as usize;
+        self.left.is_some_and(|left| of_store >= left)
+    }
+}
