@@ -17,6 +17,7 @@ use ringlane_types::request::{
 };
 use ringlane_types::time::{Deadline, Instant};
 
+mod backlogs;
 mod collections;
 mod scans;
 mod tokens;
