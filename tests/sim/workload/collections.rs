@@ -83,7 +83,8 @@ impl Collection {
             let Some(element) = self.elements.get_mut(number) else { continue };
             least += usize::from(element.was_there_at(began) && element.removals == 1);
             most += usize::from(!element.is_gone_at(began));
-            if element.added.is_some_and(|at| at < began) {
+            // One that finds nothing is a read, which may have seen a write in progress.
+            if count > 0 && element.added.is_some_and(|at| at < began) {
                 element.removed.get_or_insert(now);
             }
         }
