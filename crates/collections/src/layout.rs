@@ -61,18 +61,36 @@ impl Layout {
         }
     }
 
+    /// Number and length of the elements at the beginning of `bytes` that `passes`, which is given their numbers and
+    /// the bytes from each on.
+    #[inline(always)]
+    pub(crate) fn pass(
+        self,
+        bytes: &[u8],
+        passes: impl Fn(usize, &[u8]) -> bool,
+    ) -> (usize, usize) {
+        let (mut count, mut rest) = (0, bytes);
+        // Ids are of one length. As long as that holds, the CPU need not wait for a length to find the next element.
+        let stride = if bytes.is_empty() { 0 } else { self.element_bytes(bytes) };
+        while !rest.is_empty() && self.element_bytes(rest) == stride && passes(count, rest) {
+            (count, rest) = (count + 1, &rest[stride..]);
+        }
+        while !rest.is_empty() && passes(count, rest) {
+            (count, rest) = (count + 1, &rest[self.element_bytes(rest)..]);
+        }
+        (count, bytes.len() - rest.len())
+    }
+
     /// Length of the first `count` elements of `bytes`.
     pub(crate) fn skip(self, bytes: &[u8], count: usize) -> usize {
-        #[inline(always)]
-        fn skip(layout: Layout, bytes: &[u8], count: usize) -> usize {
-            (0..count).fold(0, |at, _| at + layout.element_bytes(&bytes[at..]))
-        }
+        let is_before = |number, _: &[u8]| number < count;
         // A loop of its own for those that are asked by index.
-        match self {
-            Self::Listed => skip(Self::Listed, bytes, count),
-            Self::Ranked => skip(Self::Ranked, bytes, count),
-            _ => skip(self, bytes, count),
-        }
+        let (_, length) = match self {
+            Self::Listed => Self::Listed.pass(bytes, is_before),
+            Self::Ranked => Self::Ranked.pass(bytes, is_before),
+            _ => self.pass(bytes, is_before),
+        };
+        length
     }
 
     /// The elements that make up `bytes`.
@@ -160,7 +178,7 @@ pub(crate) fn push_ranked(to: &mut Vec<u8>, score: f64, name: &[u8]) {
 }
 
 /// Whether two strings are equal. Names mostly begin alike, so their last bytes are compared first, without a call.
-#[inline]
+#[inline(always)]
 pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match (one.last_chunk::<4>(), other.last_chunk::<4>()) {

@@ -58,15 +58,8 @@ pub(crate) struct Sequence {
 /// Where the element begins that has this name, and its length.
 #[inline(always)]
 fn position(layout: Layout, bytes: &[u8], name: &[u8]) -> Option<(usize, usize)> {
-    let mut at = 0;
-    while at < bytes.len() {
-        let length = layout.element_bytes(&bytes[at..]);
-        if are_equal(text(&bytes[at..]), name) {
-            return Some((at, length));
-        }
-        at += length;
-    }
-    None
+    let (_, at) = layout.pass(bytes, |_, element| !are_equal(text(element), name));
+    (at < bytes.len()).then(|| (at, layout.element_bytes(&bytes[at..])))
 }
 
 /// The hash of a member or field, short enough for clients that keep cursors as floating-point numbers.
@@ -220,18 +213,15 @@ impl Sequence {
         is_block_before: impl Fn(u64) -> Option<bool>,
         is_before: impl Fn(&[u8]) -> bool,
     ) -> (usize, Cursor) {
-        let (mut count, mut place) = (0, Place::default());
+        let mut place = Place::default();
         if !self.is_packed() {
             place = self.blocks.last_where(|block| {
                 is_block_before(block.order).unwrap_or_else(|| is_before(memory.bytes(block.id)))
             });
         }
-        let (bytes, mut at) = (self.elements(place, memory), 0);
+        let bytes = self.elements(place, memory);
         memory.prefetch(bytes);
-        while at < bytes.len() && is_before(&bytes[at..]) {
-            at += Layout::Ranked.element_bytes(&bytes[at..]);
-            count += 1;
-        }
+        let (count, at) = Layout::Ranked.pass(bytes, |_, element| is_before(element));
         (count, Cursor { place, at })
     }
 
