@@ -106,18 +106,18 @@ const fn text(name: &'static [u8]) -> &'static str {
     }
 }
 
-/// Longest name of a command.
-const NAME_BYTES_MAX: usize = 20;
+/// Room for the longest name of a command, in two vectors.
+const NAME_BYTES_MAX: usize = 32;
 
 impl RespCommand {
     /// The command with this name, in whatever case.
     #[inline]
     pub fn named(name: &[u8]) -> Option<Self> {
         let mut capitals = [0; NAME_BYTES_MAX];
-        let capitals = capitals.get_mut(..name.len())?;
-        capitals.copy_from_slice(name);
+        capitals.get_mut(..name.len())?.copy_from_slice(name);
+        // All of it: that needs no loop.
         capitals.make_ascii_uppercase();
-        Self::named_in_capitals(capitals)
+        Self::named_in_capitals(&capitals[..name.len()])
     }
 
     /// Whether another word says what is to be done.

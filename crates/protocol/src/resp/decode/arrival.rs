@@ -139,12 +139,10 @@ pub(super) fn word_count(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal
 /// The length of the word that `input` begins with, and that of the line which announces it. `None` if the
 /// line has not wholly arrived. What [`Arguments`](ringlane_types::call::Arguments) cannot read is refused
 /// here: they find the words again.
+#[inline]
 pub(super) fn word_length(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
-    let line = &input[..input.len().min(LENGTH_LINE_BYTES_MAX)];
-    match bulk_length(line) {
-        None if line.len() < LENGTH_LINE_BYTES_MAX && memchr::memchr(b'\n', line).is_none() => {
-            Ok(None)
-        }
+    match bulk_length(input) {
+        None if input.len() < LENGTH_LINE_BYTES_MAX && !input.contains(&b'\n') => Ok(None),
         Some(length @ (..=WORD_BYTES_MAX, _)) => Ok(Some(length)),
         _ => Err("ERR Protocol error: invalid bulk length".into()),
     }
