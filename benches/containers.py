@@ -4,8 +4,9 @@
     cargo build --release && benches/containers.py target/release/ringlane --peer valkey-server \\
         --benchmark valkey-benchmark [--only cpu,memory,turns] [--scale 0.1]
 
-One core against one thread, on one CPU, and the load on another. CPU is that of the whole process, kernel included;
-memory is what its resident bytes have grown by. --scale multiplies all numbers of requests, keys and elements.
+One core against one thread, on one CPU, and the load on another. CPU is that of the whole process, kernel included,
+in alternating rounds: medians, with the least and greatest ratio. Memory is what its resident bytes have grown by.
+--scale multiplies all numbers of requests, keys and elements.
 """
 
 import argparse
@@ -16,14 +17,18 @@ import tempfile
 import time
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 
 from cluster import free_port
 from snapshot import ask, longest_turn, start
 
 MEMBERS = 100_000
+ROUNDS = 7
 ANY = "__rand_int__"
 # Each command finds what the one before has left. The benchmark writes numbers with twelve digits.
 COMMANDS = [
+    # What any command costs: mostly the kernel.
+    "GET missing",
     "LPUSH list 0123456789",
     "RPOP list",
     f"SADD set mem:{ANY}",
@@ -93,20 +98,27 @@ def cpu_seconds(pid):
     return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 
-def cpu_per_command(is_peer):
-    figures = {}
-    with running(is_peer) as (port, pid):
-        fill(port, adding(b"RPUSH", b"list100", 100, lambda n: [b"%010d" % n]))
-        fill(port, [*adding(b"HSET", b"hash50", 50, field), *adding(b"SADD", b"set100", 100, member)])
-        for commands, depth, count in [(COMMANDS, 16, 2_000_000), (COMMANDS, 1, 300_000), (WHOLE, 16, 200_000)]:
+def cpu_per_command(server, command, depth, count):
+    port, pid = server
+    flags = f"-p {port} -q -c 50 -P {depth} -n {count} -r {scaled(MEMBERS)} {command}"
+    before = cpu_seconds(pid)
+    subprocess.run(["taskset", "-c", OPTIONS.load_cpu, OPTIONS.benchmark, *flags.split()], check=True, capture_output=True)
+    return (cpu_seconds(pid) - before) / count * 1e9
+
+
+def cpu():
+    print("\n| ns of CPU per command | ringlane | peer | ratio |\n| --- | --- | --- | --- |")
+    with running(False) as own, running(True) as peer:
+        for port, _ in own, peer:
+            fill(port, adding(b"RPUSH", b"list100", 100, lambda n: [b"%010d" % n]))
+            fill(port, [*adding(b"HSET", b"hash50", 50, field), *adding(b"SADD", b"set100", 100, member)])
+        for commands, depth, count in [(COMMANDS, 16, 300_000), (COMMANDS, 1, 30_000), (WHOLE, 16, 50_000)]:
             for command in commands:
-                flags = f"-p {port} -q -c 50 -P {depth} -n {scaled(count)} -r {scaled(MEMBERS)} {command}"
-                before = cpu_seconds(pid)
-                load = ["taskset", "-c", OPTIONS.load_cpu, OPTIONS.benchmark, *flags.split()]
-                subprocess.run(load, check=True, capture_output=True)
-                name = f"{command.split()[0]}, pipeline {depth}"
-                figures[name] = (cpu_seconds(pid) - before) / scaled(count) * 1e9
-    return figures
+                rounds = [[cpu_per_command(it, command, depth, scaled(count)) for it in (own, peer)] for _ in range(ROUNDS)]
+                figures = " | ".join(f"{median(it):,.0f}" for it in zip(*rounds))
+                ratios = [ours / theirs for ours, theirs in rounds]
+                spread = f"{median(ratios):.2f} [{min(ratios):.2f}, {max(ratios):.2f}]"
+                print(f"| {command.split()[0]}, pipeline {depth} | {figures} | {spread} |", flush=True)
 
 
 def resident_bytes(pid):
@@ -205,8 +217,8 @@ if __name__ == "__main__":
     parser.add_argument("--cpu", default="0")
     parser.add_argument("--load-cpu", default="1")
     OPTIONS = parser.parse_args()
-    if "cpu" in OPTIONS.only:
-        compare("ns of CPU per command", cpu_per_command)
+    if "cpu" in OPTIONS.only and OPTIONS.peer:
+        cpu()
     if "memory" in OPTIONS.only:
         compare("bytes", bytes_per_thing)
     if "turns" in OPTIONS.only:
