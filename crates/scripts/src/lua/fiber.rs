@@ -2,6 +2,7 @@
 
 #![allow(unsafe_code)]
 
+use std::cell::Cell;
 use std::ptr;
 use std::rc::Rc;
 
@@ -13,6 +14,22 @@ use crate::exchange::{Event, Exchange};
 
 /// Lua nests 200 calls of C at most, and our libraries 1,000 levels. Only pages that are touched take memory.
 const STACK_BYTES: usize = 8 << 20;
+
+thread_local! {
+    /// The meter of the fiber that runs on this thread, for those parts of Lua that are given no state.
+    static RUNNING: Cell<*const Meter> = const { Cell::new(ptr::null()) };
+}
+
+/// What `metering.h` has Lua call. Not inlined, since the fiber may go on on another thread.
+// SAFETY: nothing else has this name, which only `metering.h` declares, with this signature.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn ringlane_lua_count(steps: usize) {
+    // SAFETY: `Fiber::resume` sets it only while that fiber runs, which holds the meter.
+    if let Some(meter) = unsafe { RUNNING.get().as_ref() } {
+        meter.count(steps);
+    }
+}
 
 /// A fiber, and what it shares with its owner.
 pub(crate) struct Fiber {
@@ -50,7 +67,10 @@ impl Fiber {
 
     /// Runs it until it wants something.
     pub(crate) fn resume(&mut self) -> Event {
-        self.coroutine.resume(()).as_yield().expect("it ends only when it is dismissed")
+        RUNNING.set(Rc::as_ptr(&self.meter));
+        let event = self.coroutine.resume(()).as_yield();
+        RUNNING.set(ptr::null());
+        event.expect("it ends only when it is dismissed")
     }
 }
 

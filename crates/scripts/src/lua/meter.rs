@@ -1,7 +1,8 @@
 //! The memory and the time that a script takes.
 //!
 //! Whatever takes time passes a *checkpoint* now and then: instructions by Lua's hook, the compiler by its reader, the
-//! collector by the allocator, our libraries by counting their steps. There the clock is read and the fiber paused.
+//! collector by the allocator, chains of colliding keys by `metering.h`, our libraries by counting their steps. There
+//! the clock is read and the fiber paused.
 
 #![allow(unsafe_code)]
 

@@ -111,6 +111,25 @@ fn the_known_overflows_are_none() {
 }
 
 #[test]
+fn keys_that_collide_do_not_hold_a_core() {
+    let work = |statement: &str| {
+        let run = &mut ScriptRun::new(node_with(Duration::MAX));
+        assert_eq!(eval(run, &format!("local t = {{}} for i = 1, 3000 do {statement} end")), "_");
+        run.take_work()
+    };
+    // Lua adds the halves of a number, and looks at every second byte of a string of this length.
+    for (statement, colliding, harmless) in [
+        ("t[struct.unpack('<d', struct.pack('<I4I4', HOW, 2^30 + i))] = i", "2^31 - i", "2^31 + i"),
+        ("t[i] = ('%020d'):format(i):gsub('.', HOW)", "'%0-'", "'-%0'"),
+    ] {
+        let [colliding, harmless] =
+            [colliding, harmless].map(|it| work(&statement.replace("HOW", it)));
+        // Half of 3,000 squared steps. Each thousand passes a checkpoint, and counts as 8 requests.
+        assert!(colliding > harmless + 30_000, "{colliding} and {harmless}: {statement}");
+    }
+}
+
+#[test]
 fn no_loop_outlasts_the_time_limit() {
     let loops = [
         "while true do end",

@@ -1,0 +1,23 @@
+//! Builds Lua 5.1 from the source in `lua-src`, with `src/lua/metering.h` as its user's header.
+//!
+//! `lua-src` takes further flags only from the environment. Changing one's own is unsafe, so this runs itself again.
+
+use std::env;
+use std::io::{self, Write};
+use std::process::{Command, ExitCode};
+
+const FLAG: &str = "-DLUA_USER_H=<metering.h>";
+
+fn main() -> io::Result<ExitCode> {
+    let flags = env::var("CFLAGS").unwrap_or_default();
+    if flags.ends_with(FLAG) {
+        lua_src::Build::new().opt_level("2").build(lua_src::Lua51).print_cargo_metadata();
+        return Ok(ExitCode::SUCCESS);
+    }
+    writeln!(io::stdout(), "cargo::rerun-if-changed=src/lua/metering.h")?;
+    let status = Command::new(env::current_exe()?)
+        .env("CFLAGS", format!("{flags} {FLAG}"))
+        .env("CPATH", env::current_dir()?.join("src/lua"))
+        .status()?;
+    Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

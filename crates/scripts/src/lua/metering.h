@@ -1,0 +1,44 @@
+/*
+ * Makes Lua count the steps that it takes along the chains of its hash tables.
+ *
+ * Its hashes have no secret, so a script or its arguments can put all keys of a table into one chain. Growing that
+ * table is one instruction and takes seconds. Counted, it is paused and limited like any other work.
+ *
+ * lua.h includes this file as LUA_USER_H. The sources of Lua stay as they are, and so does the order of `pairs`.
+ */
+
+#if defined(ltable_c) || defined(lstring_c)
+/* In fiber.rs. It may pause, and never raises an error. */
+void ringlane_lua_count(size_t steps);
+#endif
+
+#if defined(ltable_c)
+
+/* lua.h has not come to this yet. */
+typedef LUA_NUMBER lua_Number;
+#include "lmem.h"
+#include "ltable.h"
+
+static inline Node **counted_link(Node **link) {
+  if (*link != NULL) ringlane_lua_count(1);
+  return link;
+}
+#undef gnext
+#define gnext(n) (*counted_link(&(n)->i_key.nk.next))
+
+/* The link of a new node is now looked at before it is first written. */
+#undef luaM_newvector
+#define luaM_newvector(L, n, t) cast(t *, memset(luaM_reallocv(L, NULL, 0, n, sizeof(t)), 0, (n) * sizeof(t)))
+
+#elif defined(lstring_c)
+
+/* A new string is compared with all of its length in its chain. */
+static inline int counted_memcmp(const void *one, const void *other, size_t bytes) {
+  int order = memcmp(one, other, bytes);
+  if (order != 0) ringlane_lua_count(1 + bytes / 64);
+  return order;
+}
+#undef memcmp
+#define memcmp counted_memcmp
+
+#endif
