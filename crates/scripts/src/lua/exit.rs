@@ -22,7 +22,8 @@ impl Exit {
     pub(super) fn suspend(&self, event: Event) {
         let yielder = self.0.replace(ptr::null());
         assert!(!yielder.is_null(), "only a running fiber is suspended");
-        // SAFETY: the pointer is set only while the fiber runs, on whose stack the yielder lies.
+        // SAFETY: `Fiber::new` points it at the yielder on the fiber's own stack, and it and this function clear it
+        // whenever the fiber stops. So the assertion proves that this runs on that fiber.
         unsafe { &*yielder }.suspend(event);
         self.0.set(yielder);
     }

@@ -37,9 +37,10 @@ pub(crate) struct Fiber {
     meter: Rc<Meter>,
 }
 
-// SAFETY: both references to the meter move together, and its owner only ever borrows it. On the stack lie frames
-// of Lua, which knows no threads, and of this crate, which holds nothing of a thread while it is suspended: no
-// guard of a lock, no thread-local value. The allocator pauses before it calls the system's, not within.
+// SAFETY: `Fiber::new` makes the only two references to the meter, which move together, and `Fiber::meter` only lends
+// it. On the stack lie frames of Lua, which knows no threads, and of `interpreter` and `libraries`, which take no
+// lock. `ringlane_lua_count` is done with its thread-local value before it pauses, and `allocate` pauses before it
+// calls the system's allocator, not within.
 unsafe impl Send for Fiber {}
 
 impl Fiber {

@@ -31,6 +31,8 @@ const HOOK_BYTES: usize = 64 << 20;
 const COROUTINE_INSTRUCTIONS: usize = 16;
 /// The size from which an allocation hastens the hook.
 const LARGE_BYTES: usize = 256 << 10;
+/// The most memory that an interpreter may be given.
+const BYTES_MAX: usize = 256 << 20;
 /// What Lua's values need.
 const ALIGNMENT: usize = 8;
 
@@ -67,6 +69,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn new(bytes_max: usize, clock: fn() -> Duration, exchange: Exchange) -> Self {
+        assert!(bytes_max <= BYTES_MAX, "with more, Lua's own counters could overflow");
         Self {
             exchange,
             clock,
@@ -184,7 +187,7 @@ impl Meter {
 /// The thread must be of a state that was made with [`allocate`], whose meter outlives `'m`.
 pub(super) unsafe fn meter_of<'m>(thread: *mut ffi::lua_State) -> &'m Meter {
     let mut meter = ptr::null_mut();
-    // SAFETY: the allocator's argument is the meter.
+    // SAFETY: the caller vouches that `OwnedState::new` made the state, which gives it the meter as this argument.
     unsafe {
         ffi::lua_getallocf(thread, &mut meter);
         &*meter.cast()
@@ -196,14 +199,15 @@ pub(super) unsafe fn meter_of<'m>(thread: *mut ffi::lua_State) -> &'m Meter {
 /// # Safety
 /// As for [`meter_of`].
 pub(super) unsafe fn set_hook(thread: *mut ffi::lua_State, instructions: c_int) {
-    // SAFETY: Lua allows this at any moment.
+    // SAFETY: the caller vouches for the thread. Lua only stores the hook, and allows that even in a signal handler.
     unsafe { ffi::lua_sethook(thread, Some(hook), ffi::LUA_MASKCOUNT, instructions) };
 }
 
 /// # Safety
 /// Only Lua calls it.
 unsafe extern "C-unwind" fn hook(thread: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
-    // SAFETY: `set_hook` has vouched for the thread, and this frame owns nothing.
+    // SAFETY: only `set_hook` installs this, whose caller vouches for the thread; coroutines inherit it within the same
+    // state. Lua has called, and this frame owns nothing, as `unwind` demands.
     unsafe {
         let meter = meter_of(thread);
         meter.steps.set(meter.steps.get() + ffi::lua_gethookcount(thread) as usize);
@@ -219,9 +223,11 @@ unsafe extern "C-unwind" fn hook(thread: *mut ffi::lua_State, _: *mut ffi::lua_D
 /// of memory, since only that passes by the handler of `xpcall`, which within a hook would run without hooks.
 ///
 /// # Safety
-/// As for [`meter_of`]. Lua must have called, and no frame in between may own anything.
+/// As for [`meter_of`]. Lua must have called, no frame in between may own anything, and the meter must be halted
+/// and not native.
 pub(super) unsafe fn unwind(thread: *mut ffi::lua_State) -> ! {
-    // SAFETY: hooks and functions of C have room for a value, and the allocator refuses.
+    // SAFETY: Lua grants 20 slots to a hook and to a function of C, and `run` has emptied those of the latter. The
+    // caller vouches for the frames that Lua jumps over when `allocate` refuses.
     unsafe {
         set_hook(thread, 1);
         ffi::lua_createtable(thread, 0, 0);
@@ -239,7 +245,7 @@ pub(super) unsafe extern "C" fn allocate(
     old: usize,
     new: usize,
 ) -> *mut c_void {
-    // SAFETY: by the contract.
+    // SAFETY: Lua passes what `OwnedState::new` gave it, and that state borrows the meter until it is closed.
     let meter: &Meter = unsafe { &*meter.cast() };
     if new > old && !meter.admits(new - old) && !meter.is_native.get() {
         return ptr::null_mut();
@@ -247,11 +253,12 @@ pub(super) unsafe extern "C" fn allocate(
     meter.count(ALLOCATION_STEPS + new / STEP_BYTES);
     meter.bytes.set(meter.bytes.get() - old + new);
     if new >= LARGE_BYTES && !meter.main.get().is_null() {
-        // SAFETY: it is set only while that state lives.
+        // SAFETY: `OwnedState` sets it once its state is made, and clears it before it closes that.
         unsafe { set_hook(meter.main.get(), 1) };
     }
     let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT).expect("within the limit");
-    // SAFETY: a block is given back with its own layout, and no size is zero.
+    // SAFETY: Lua names the size with which it got a block, and `layout` has one alignment. The arms keep a size of
+    // zero from `alloc` and `realloc`.
     let moved = unsafe {
         match (block.is_null(), new) {
             (true, 0) => return ptr::null_mut(),

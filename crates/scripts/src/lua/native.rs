@@ -29,7 +29,8 @@ impl<'m> OwnedState<'m> {
     /// An empty one. A meter has one at a time.
     pub(crate) fn new(meter: &'m Meter) -> Self {
         assert!(meter.main.get().is_null() && meter.is_native.get());
-        // SAFETY: the meter outlives the state, and refuses nothing now.
+        // SAFETY: `'m` keeps the meter until `drop` has closed the state. The assertion shows it native, so `allocate`
+        // refuses nothing and the state is not null.
         let main = unsafe { ffi::lua_newstate(meter::allocate, ptr::from_ref(meter) as *mut _) };
         meter.main.set(main);
         Self { main, meter }
@@ -37,12 +38,13 @@ impl<'m> OwnedState<'m> {
 
     /// Has `work` done with it.
     pub(crate) fn enter<T>(&mut self, work: impl FnOnce(&mut Lua<'_>) -> T) -> T {
-        // SAFETY: the state lives, and nothing else uses it.
+        // SAFETY: `new` made the state with this meter, and `&mut self` keeps others from it. Lua grants a new state 20
+        // slots, which the last `enter` has emptied.
         let outcome = work(&mut unsafe {
             meter::set_hook(self.main, self.meter.instructions(self.main));
             Lua::of(self.main, self.meter)
         });
-        // SAFETY: nothing is borrowed from the stack any more.
+        // SAFETY: `work` takes a `Lua` of any lifetime, so its outcome cannot borrow from the stack.
         unsafe { ffi::lua_settop(self.main, 0) };
         outcome
     }
@@ -51,7 +53,8 @@ impl<'m> OwnedState<'m> {
 impl Drop for OwnedState<'_> {
     fn drop(&mut self) {
         self.meter.main.set(ptr::null_mut());
-        // SAFETY: nothing uses it. It runs no code, since scripts cannot make objects with finalisers.
+        // SAFETY: `enter` has ended, as this has `&mut self`. Closing runs no code: only userdata have finalisers, and
+        // `sandbox.lua` leaves out `newproxy`.
         unsafe { ffi::lua_close(self.main) };
     }
 }
@@ -60,7 +63,8 @@ impl Lua<'_> {
     /// Pushes a function.
     pub(crate) fn push_native(&mut self, function: Native) -> Fallible {
         self.grow()?;
-        // SAFETY: the closure takes the place of its upvalue, which scripts cannot reach.
+        // SAFETY: `grow` has reserved the slot, in which the closure replaces its upvalue. Only `debug` could change
+        // that, which `open_libraries` leaves out.
         unsafe {
             ffi::lua_pushlightuserdata(self.thread, function as *mut c_void);
             ffi::lua_pushcclosure(self.thread, trampoline, 1);
@@ -73,12 +77,12 @@ impl Lua<'_> {
         for open in [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
         {
             self.grow()?;
-            // SAFETY: there is room.
+            // SAFETY: `grow` has reserved the slot.
             unsafe { ffi::lua_pushcclosure(self.thread, open, 0) };
             self.call(0, 0, None)?;
         }
         self.grow()?;
-        // SAFETY: there is room.
+        // SAFETY: `grow` has reserved the slot.
         unsafe { ffi::lua_pushvalue(self.thread, ffi::LUA_GLOBALSINDEX) };
         Ok(())
     }
@@ -87,7 +91,7 @@ impl Lua<'_> {
     pub(crate) fn set_globals(&mut self) {
         self.expect_table(self.top());
         self.shrink(1);
-        // SAFETY: it is a table.
+        // SAFETY: `expect_table` has checked the value, and `shrink` that it may be popped.
         unsafe { ffi::lua_replace(self.thread, ffi::LUA_GLOBALSINDEX) };
     }
 
@@ -99,8 +103,8 @@ impl Lua<'_> {
         }
         self.grow()?;
         let mut text = Text { rest: source, is_begun: false };
-        // SAFETY: the compiler is protected, and leaves one value. Its reader runs no code that could collect the
-        // name, which Lua 5.1 does not anchor.
+        // SAFETY: `lua_load` catches its own errors and leaves one value, whose slot `grow` has reserved. `text`
+        // outlives the call. `read_text` runs no code that could collect the name, which Lua 5.1 does not anchor.
         self.protected(|thread| unsafe {
             ffi::lua_load(thread, read_text, ptr::from_mut(&mut text).cast(), name.as_ptr())
         })
@@ -116,7 +120,8 @@ impl Lua<'_> {
         assert!(arguments >= 0 && (0..=1).contains(&results));
         self.shrink(arguments + 1);
         let handler = handler.map_or(0, |slot| self.valid(slot));
-        // SAFETY: the call is protected, and leaves one value at most.
+        // SAFETY: `shrink` has checked that function and arguments are there, and `valid` that the handler is below
+        // them. `lua_pcall` catches all errors, and by the assertion leaves at most one value, in the function's slot.
         self.protected(|thread| unsafe { ffi::lua_pcall(thread, arguments, results, handler) })
     }
 
@@ -125,7 +130,7 @@ impl Lua<'_> {
         self.meter.is_native.set(false);
         let status = work(self.thread);
         self.meter.is_native.set(true);
-        // SAFETY: the thread lives.
+        // SAFETY: the caller of `Lua::of` vouches for the thread.
         self.top = unsafe { ffi::lua_gettop(self.thread) };
         self.admit(0)?;
         if status == 0 { Ok(()) } else { Err(Raised::Value) }
@@ -134,19 +139,21 @@ impl Lua<'_> {
     /// Collects a little garbage. True if a cycle has ended.
     pub(crate) fn collect(&mut self) -> Fallible<bool> {
         self.spend(500)?;
-        // SAFETY: there are no finalisers, and no memory is refused.
+        // SAFETY: this raises no error: `sandbox.lua` offers no finalisers, and `allocate` refuses nothing outside
+        // `protected`.
         Ok(unsafe { ffi::lua_gc(self.thread, ffi::LUA_GCSTEP, 0) } == 1)
     }
 
     /// Has the hook come at once, also in coroutines that are made until then.
     pub(crate) fn hasten_hook(&mut self) {
-        // SAFETY: the thread is one of ours.
+        // SAFETY: the caller of `Lua::of` vouches that the thread belongs to the meter.
         unsafe { meter::set_hook(self.thread, 1) };
     }
 
     /// The line at which the innermost of the calling functions is that were compiled under `name`.
     pub(crate) fn line_in(&self, name: &CStr) -> Option<i32> {
-        // SAFETY: zeros are a valid record, which Lua fills in with a source that ends with a zero.
+        // SAFETY: the record has only numbers and pointers, so zeros are valid. `lua_getinfo` gets it only if
+        // `lua_getstack` found the level, pushes nothing for `Sl`, and always names a source that ends with a zero.
         unsafe {
             let mut frame: ffi::lua_Debug = mem::zeroed();
             (1..LEVELS_MAX).find_map(|level| {
@@ -174,7 +181,7 @@ unsafe extern "C-unwind" fn read_text(
     text: *mut c_void,
     length: *mut usize,
 ) -> *const c_char {
-    // SAFETY: by the contract.
+    // SAFETY: `compile` passes its own `Text`, which it does not touch meanwhile; Lua its thread and a local length.
     let (meter, text, length): (_, &mut Text<'_>, _) =
         unsafe { (meter::meter_of(thread), &mut *text.cast(), &mut *length) };
     let is_begun = mem::replace(&mut text.is_begun, true);
@@ -203,8 +210,9 @@ enum Ending {
 /// # Safety
 /// Only Lua calls it, as a closure that [`Lua::push_native`] has made.
 unsafe extern "C-unwind" fn trampoline(thread: *mut ffi::lua_State) -> c_int {
-    // SAFETY: the upvalue is a `Native`. This frame owns nothing, so Lua may jump out of it, and `run` leaves what
-    // each ending needs.
+    // SAFETY: `push_native` has made the upvalue of a `Native`. Lua grants each function of C 20 slots, as `Lua::of`
+    // demands. Lua may jump out of this frame: `Ending` is `Copy`, and `run` has dropped all else. `run` leaves the
+    // value or text at the top, and says `Halted` only if `push_bytes` found the meter so.
     unsafe {
         let meter = meter::meter_of(thread);
         let function = ffi::lua_touserdata(thread, ffi::lua_upvalueindex(1));
@@ -238,7 +246,8 @@ fn run(function: Native, mut lua: Lua<'_>) -> Ending {
         Err(Raised::Value) if lua.top() > 0 => return Ending::Value,
         Err(raised) => raised,
     };
-    // SAFETY: the function has returned, so nothing is borrowed from its arguments.
+    // SAFETY: a `Raised` owns its text, so nothing is borrowed from the arguments. `trampoline` has vouched for the
+    // thread, whose 20 slots are free again.
     let mut lua = unsafe {
         ffi::lua_settop(lua.thread, 0);
         Lua::of(lua.thread, lua.meter)

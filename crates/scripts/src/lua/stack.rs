@@ -1,5 +1,9 @@
 //! The stack of a call, with operations that cannot make Lua raise an error: none consults a metatable, and slots,
 //! types and room are checked here.
+//!
+//! The notes on safety leave out what holds for all of them. The caller of [`Lua::of`] vouches for the thread. Nothing
+//! fails for lack of memory: the meter is native whenever a [`Lua`] is used, by `trampoline` and `protected`, and
+//! `allocate` refuses nothing then.
 
 #![allow(unsafe_code)]
 
@@ -73,7 +77,7 @@ impl<'a> Lua<'a> {
     /// # Safety
     /// `thread` runs and belongs to `meter`, has room for 20 values, and is used by nothing else for `'a`.
     pub(super) unsafe fn of(thread: *mut ffi::lua_State, meter: &'a Meter) -> Self {
-        // SAFETY: by the contract.
+        // SAFETY: the caller vouches for the thread.
         let top = unsafe { ffi::lua_gettop(thread) };
         Self { thread, meter, top, arguments: top, floor: top, room: top + ffi::LUA_MINSTACK }
     }
@@ -112,7 +116,7 @@ impl<'a> Lua<'a> {
     /// Makes room for `count` more values.
     pub(crate) fn reserve(&mut self, count: Slot) -> Fallible {
         if count > self.room - self.top {
-            // SAFETY: it reports its failure.
+            // SAFETY: Lua refuses too great a count by its result, without raising an error.
             if unsafe { ffi::lua_checkstack(self.thread, count) } == 0 {
                 return Err("stack overflow".into());
             }
@@ -149,7 +153,7 @@ impl<'a> Lua<'a> {
 
     pub(crate) fn pop(&mut self, count: Slot) {
         self.shrink(count);
-        // SAFETY: it is lower than before.
+        // SAFETY: `shrink` has checked that the new top is between the floor and the old one.
         unsafe { ffi::lua_settop(self.thread, self.top) };
     }
 
@@ -157,7 +161,7 @@ impl<'a> Lua<'a> {
         if slot > self.top {
             return Type::Nil;
         }
-        // SAFETY: the slot is valid.
+        // SAFETY: `valid` checks the slot.
         match unsafe { ffi::lua_type(self.thread, self.valid(slot)) } {
             ffi::LUA_TNIL => Type::Nil,
             ffi::LUA_TBOOLEAN => Type::Boolean,
@@ -172,7 +176,7 @@ impl<'a> Lua<'a> {
 
     /// Whether a value is neither nil nor false.
     pub(crate) fn is_true(&self, slot: Slot) -> bool {
-        // SAFETY: the slot is valid.
+        // SAFETY: `valid` checks the slot.
         slot <= self.top && unsafe { ffi::lua_toboolean(self.thread, self.valid(slot)) } != 0
     }
 
@@ -182,7 +186,7 @@ impl<'a> Lua<'a> {
             self.meter.count(text.len());
             self.admit(0).ok()?;
         }
-        // SAFETY: the slot is valid.
+        // SAFETY: `valid` checks the slot before either call, and neither changes the value.
         unsafe {
             let is_number =
                 slot <= self.top && ffi::lua_isnumber(self.thread, self.valid(slot)) != 0;
@@ -192,7 +196,7 @@ impl<'a> Lua<'a> {
 
     /// A string.
     pub(crate) fn bytes(&self, slot: Slot) -> Option<&[u8]> {
-        // SAFETY: the stack does not change while it is borrowed.
+        // SAFETY: `type_of` has found a string. Whatever pops or replaces one takes `&mut self`, so it stays while borrowed.
         (self.type_of(slot) == Type::String).then(|| unsafe { self.converted(slot) })
     }
 
@@ -201,7 +205,8 @@ impl<'a> Lua<'a> {
         if slot > self.arguments || !matches!(self.type_of(slot), Type::String | Type::Number) {
             return Err(self.mismatch(slot, Type::String));
         }
-        // SAFETY: arguments are never popped, and no string among them is replaced.
+        // SAFETY: the check above has found a string or number among the arguments. `shrink` and `look_up` keep off
+        // those by `floor`, and only a number is ever converted in its place.
         Ok(unsafe { self.converted(slot) })
     }
 
@@ -209,7 +214,7 @@ impl<'a> Lua<'a> {
     /// The slot holds a string or a number, and stays as it is for `'s`.
     unsafe fn converted<'s>(&self, slot: Slot) -> &'s [u8] {
         let mut length = 0;
-        // SAFETY: strings do not move, and the stack keeps this one from being collected.
+        // SAFETY: by the caller's word Lua returns a string, which its slot keeps from the collector. Lua never moves one.
         unsafe {
             let start = ffi::lua_tolstring(self.thread, slot, &mut length);
             slice::from_raw_parts(start.cast(), length)
@@ -231,22 +236,22 @@ impl<'a> Lua<'a> {
     }
 
     pub(crate) fn push_nil(&mut self) -> Fallible<Slot> {
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_pushnil(thread) })
     }
 
     pub(crate) fn push_null(&mut self) -> Fallible<Slot> {
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_pushlightuserdata(thread, ptr::null_mut()) })
     }
 
     pub(crate) fn push_boolean(&mut self, yes: bool) -> Fallible<Slot> {
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_pushboolean(thread, yes.into()) })
     }
 
     pub(crate) fn push_number(&mut self, number: f64) -> Fallible<Slot> {
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_pushnumber(thread, number) })
     }
 
@@ -254,45 +259,45 @@ impl<'a> Lua<'a> {
         self.meter.count_bytes(bytes.len());
         self.admit(bytes.len())?;
         let start = if bytes.is_empty() { c"".as_ptr() } else { bytes.as_ptr().cast() };
-        // SAFETY: there is room, and the bytes are copied.
+        // SAFETY: `push` reserves the slot. Lua copies the bytes, whose length is the slice's own.
         self.push(|thread| unsafe { ffi::lua_pushlstring_(thread, start, bytes.len()) })
     }
 
     /// Pushes an empty table with room for about this many elements.
     pub(crate) fn push_table(&mut self, elements: usize) -> Fallible<Slot> {
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_createtable(thread, elements.min(4096) as c_int, 0) })
     }
 
     /// Pushes an empty table with room for one field.
     pub(crate) fn push_record(&mut self) -> Fallible<Slot> {
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_createtable(thread, 0, 1) })
     }
 
     pub(crate) fn push_copy(&mut self, slot: Slot) -> Fallible<Slot> {
         self.valid(slot);
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot, and `valid` has checked the other.
         self.push(|thread| unsafe { ffi::lua_pushvalue(thread, slot) })
     }
 
     /// Pushes what [`Lua::keep`] has kept.
     pub(crate) fn push_kept(&mut self, place: i32) -> Fallible<Slot> {
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot, and Lua makes the registry a table.
         self.push(|thread| unsafe { ffi::lua_rawgeti_(thread, ffi::LUA_REGISTRYINDEX, place) })
     }
 
     /// Pops a value into a place that scripts cannot reach.
     pub(crate) fn keep(&mut self, place: i32) {
         self.shrink(1);
-        // SAFETY: the registry is a table.
+        // SAFETY: `shrink` has checked that there is a value, and Lua makes the registry a table.
         unsafe { ffi::lua_rawseti_(self.thread, ffi::LUA_REGISTRYINDEX, place) };
     }
 
     /// What `#` says of a table.
     pub(crate) fn length(&self, table: Slot) -> i32 {
         self.expect_table(table);
-        // SAFETY: the slot is valid.
+        // SAFETY: `expect_table` has checked the slot.
         unsafe { ffi::lua_objlen(self.thread, table) }.min(i32::MAX as usize - 1) as i32
     }
 
@@ -303,7 +308,7 @@ impl<'a> Lua<'a> {
         if index == i32::MIN {
             return self.push_nil();
         }
-        // SAFETY: there is room.
+        // SAFETY: `push` reserves the slot, and `expect_table` has checked the other.
         self.push(|thread| unsafe { ffi::lua_rawgeti_(thread, table, index) })
     }
 
@@ -312,7 +317,8 @@ impl<'a> Lua<'a> {
         self.shrink(1);
         self.expect_table(table);
         assert!(index > i32::MIN);
-        // SAFETY: the limit of memory comes long before that of a table's size.
+        // SAFETY: `shrink` and `expect_table` have checked both slots. Lua raises an error beyond 2^26 elements, which
+        // take 1 GiB; `Meter::new` allows a quarter of that.
         unsafe { ffi::lua_rawseti_(self.thread, table, index) };
     }
 
@@ -320,7 +326,7 @@ impl<'a> Lua<'a> {
     pub(crate) fn look_up(&mut self, table: Slot) -> Slot {
         assert!(self.top > self.floor);
         self.expect_table(table);
-        // SAFETY: any key can be looked up.
+        // SAFETY: the assertion and `expect_table` have checked both slots, and Lua looks up any key, even nil.
         unsafe { ffi::lua_rawget_(self.thread, table) };
         self.top
     }
@@ -335,7 +341,8 @@ impl<'a> Lua<'a> {
             _ => self.shrink(2),
         }
         self.expect_table(table);
-        // SAFETY: the key is valid, and the limit of memory comes long before that of a table's size.
+        // SAFETY: the match has refused the two keys that Lua does, and `shrink` and `expect_table` have checked the
+        // slots. For the table's size see `set_element`.
         unsafe { ffi::lua_rawset(self.thread, table) };
         Ok(())
     }
@@ -343,7 +350,7 @@ impl<'a> Lua<'a> {
     /// Pushes the metatable of a value, if it has one.
     pub(crate) fn push_metatable(&mut self, slot: Slot) -> Fallible<Option<Slot>> {
         self.reserve(1)?;
-        // SAFETY: there is room.
+        // SAFETY: `reserve` has made room, and `valid` checks the slot.
         let has_one = unsafe { ffi::lua_getmetatable(self.thread, self.valid(slot)) } != 0;
         self.top += Slot::from(has_one);
         Ok(has_one.then_some(self.top))
@@ -364,7 +371,8 @@ impl<'a> Lua<'a> {
         let (floor, key) = (self.floor, self.push_nil()?);
         self.floor = key;
         let mut outcome = Ok(());
-        // SAFETY: there is room, and the key is nil or the one that Lua gave last.
+        // SAFETY: `reserve` has made room for key and value. `floor` keeps `visit` from replacing the key, so it is nil
+        // or the one that Lua gave last; that it is still in the table is what callers promise above.
         while outcome.is_ok() && unsafe { ffi::lua_next(self.thread, table) } != 0 {
             self.top = key + 1;
             outcome = self.spend(1).and_then(|()| visit(self, key, key + 1));
