@@ -116,6 +116,11 @@ fn limits_end_a_script_and_what_it_has_written_stays() {
         assert!(told.contains(limit), "{told}");
     }
     assert_eq!(ask(client, &["GET", "key"]), "2");
+    let server = start(&["--script-instructions", "2000000"]);
+    let looping =
+        |rounds| ask(&mut server.connect(), &["EVAL", "for i = 1, ARGV[1] do end", "0", rounds]);
+    assert_eq!(looping("1500000"), "$-1");
+    assert!(looping("2500000").contains("--script-instructions"));
 }
 
 #[test]

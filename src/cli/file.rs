@@ -173,6 +173,7 @@ mod tests {
             pinned-databases = "1-2"
             scripts = "on"
             script-memory = "8MiB"
+            script-instructions = 5000000000
             script-time-limit = "10s"
             script-busy-after = "1s"
             log = "warn"

@@ -106,6 +106,7 @@ fn replace_defaults(settings: &Settings, config: &mut Config) {
         subscriber_queue => queues.subscriber_bytes_max;
         scripts => scripts.are_on;
         script_memory => scripts.memory_bytes;
+        script_instructions => scripts.instructions_max;
         script_time_limit => scripts.time_limit;
         script_busy_after => scripts.busy_after;
     }

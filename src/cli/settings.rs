@@ -10,9 +10,9 @@ use super::key_file::KeyFile;
 use super::users_file::{OnlyPassword, UsersFile};
 use super::values::{
     ClientAuthMode, CompressionName, CpuList, DatabaseList, Delimiter, EventLetters, EvictionName,
-    FsyncName, ItemSize, ListenArgument, LogFormatName, LogName, Member, MemorySize, Micros,
-    NodeId, OnOrOff, Port, PositiveNumber, RingHashName, Seconds, SocketAddress, TlsVersionList,
-    UnitDuration, UnixMode, UserFieldName, list, text,
+    FsyncName, ItemSize, LargeNumber, ListenArgument, LogFormatName, LogName, Member, MemorySize,
+    Micros, NodeId, OnOrOff, Port, PositiveNumber, RingHashName, Seconds, SocketAddress,
+    TlsVersionList, UnitDuration, UnixMode, UserFieldName, list, text,
 };
 
 settings! {
@@ -240,6 +240,10 @@ pub struct Settings {
     #[arg(long, value_name = "SIZE", help_heading = CLIENTS)]
     #[serde(deserialize_with = "text")]
     pub script_memory: Option<MemorySize>,
+    /// Instructions after which a script is ended, even if it has written [default: 10000000000]
+    #[arg(long, value_name = "N", help_heading = CLIENTS)]
+    #[serde(deserialize_with = "text")]
+    pub script_instructions: Option<LargeNumber>,
     /// Time after which a script is ended, even if it has written [default: 30s]
     #[arg(long, value_name = "DURATION", help_heading = CLIENTS)]
     #[serde(deserialize_with = "text")]

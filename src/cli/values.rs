@@ -13,8 +13,8 @@ use ringlane::config::size::Size;
 use ringlane::config::tls::{TlsVersions, UserField};
 use ringlane::config::values::by_name;
 pub use ringlane::config::values::{
-    EvictionName, LogName, MemorySize, Micros, OnOrOff, PositiveNumber, Seconds, UnitDuration,
-    complaint, printable,
+    EvictionName, LargeNumber, LogName, MemorySize, Micros, OnOrOff, PositiveNumber, Seconds,
+    UnitDuration, complaint, printable,
 };
 use ringlane::config::{CORES_MAX, Fsync, LogFormat};
 use ringlane_ring::RingHash;

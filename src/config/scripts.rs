@@ -12,6 +12,8 @@ pub struct ScriptConfig {
     pub are_on: bool,
     /// Memory of each interpreter in bytes. A script that wants more is ended.
     pub memory_bytes: u64,
+    /// A script that does more is ended.
+    pub instructions_max: u64,
     /// A script that runs longer is ended.
     pub time_limit: Duration,
     /// After this long, clients that would wait for it are told BUSY.
@@ -23,6 +25,7 @@ impl Default for ScriptConfig {
         Self {
             are_on: false,
             memory_bytes: 64 * MIB,
+            instructions_max: 10_000_000_000,
             time_limit: Duration::from_secs(30),
             busy_after: Duration::from_secs(5),
         }
@@ -38,6 +41,13 @@ impl ScriptConfig {
                 Size(self.memory_bytes)
             )
         })?;
+        // The first script of an interpreter also pays for its sandbox.
+        require(self.instructions_max >= 1_000_000, || {
+            format!(
+                "--script-instructions of {} is too few: use at least 1000000",
+                self.instructions_max
+            )
+        })?;
         require(!self.time_limit.is_zero(), || {
             "--script-time-limit of 0 would end every script: give more".into()
         })
@@ -45,9 +55,9 @@ impl ScriptConfig {
 
     /// In words.
     pub(super) fn describe(&self) -> String {
-        let Self { memory_bytes, time_limit, busy_after, .. } = self;
+        let Self { memory_bytes, instructions_max, time_limit, busy_after, .. } = self;
         let on = format!(
-            "{} each, busy after {busy_after:?}, ended after {time_limit:?}",
+            "{} each, busy after {busy_after:?}, ended after {time_limit:?} or {instructions_max} instructions",
             Size(*memory_bytes)
         );
         if self.are_on { on } else { "off".into() }

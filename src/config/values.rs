@@ -49,6 +49,17 @@ impl FromStr for PositiveNumber {
     }
 }
 
+/// A number that may be beyond 32 bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LargeNumber(pub u64);
+
+impl FromStr for LargeNumber {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        text.parse().map(Self).map_err(|_| "is out of range: use a whole number".into())
+    }
+}
+
 /// A positive span in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seconds(pub Duration);

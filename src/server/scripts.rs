@@ -18,6 +18,7 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let settings = ScriptSettings {
         memory_bytes: config.scripts.memory_bytes as usize,
+        instructions_max: config.scripts.instructions_max,
         time_limit: config.scripts.time_limit,
         clock: || START.elapsed(),
         seed,

@@ -15,6 +15,10 @@ const KEPT_SHARE: usize = 4;
 /// Longest text of an error.
 const ERROR_BYTES_MAX: usize = 4096;
 
+const MUCH_MEMORY: &[u8] = b"-ERR the script needs more memory than --script-memory allows\r\n";
+const MANY_INSTRUCTIONS: &[u8] =
+    b"-ERR the script has done more than --script-instructions allows\r\n";
+
 /// Does jobs until it is dismissed.
 pub(crate) fn serve(meter: &Meter) {
     let mut state = None;
@@ -30,7 +34,10 @@ pub(crate) fn serve(meter: &Meter) {
         });
         if !is_sound {
             // Whoever has interrupted it knows better.
-            let text = b"-ERR the script needs more memory than --script-memory allows\r\n";
+            let text = match meter.halted() {
+                Some(Halt::Instructions) => MANY_INSTRUCTIONS,
+                _ => MUCH_MEMORY,
+            };
             meter.exchange.buffer.set(text.to_vec());
         } else if is_new {
             kept_bytes = meter.bytes();

@@ -12,6 +12,8 @@ use crate::registry::{Registry, ScriptCounts};
 pub struct ScriptSettings {
     /// Bytes of one interpreter, garbage included. A script that wants more is ended.
     pub memory_bytes: usize,
+    /// A script that does more is ended. Libraries and the collector count as the instructions of their time.
+    pub instructions_max: u64,
     /// A script that runs longer is ended.
     pub time_limit: Duration,
     /// Tells the time since any fixed moment. Slices end by it.

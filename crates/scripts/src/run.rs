@@ -412,7 +412,7 @@ impl ScriptRun {
             self.fiber = Fiber::new(meter, crate::interpreter::serve);
         }
         let fiber = self.fiber.as_ref().ok_or("OOM the system has no room for an interpreter")?;
-        fiber.meter().begin(self.calls == 0);
+        fiber.meter().begin(self.node.settings.instructions_max, self.calls == 0);
         if let Some(seed) = self.seed {
             fiber.exchange().seed.set(seed);
         }

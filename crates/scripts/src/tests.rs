@@ -23,7 +23,13 @@ fn node() -> Arc<Scripts> {
 }
 
 fn node_with(time_limit: Duration) -> Arc<Scripts> {
-    Arc::new(Scripts::new(ScriptSettings { memory_bytes: 4 << 20, time_limit, clock, seed: 1 }))
+    node_within(u64::MAX, time_limit)
+}
+
+fn node_within(instructions_max: u64, time_limit: Duration) -> Arc<Scripts> {
+    let settings =
+        ScriptSettings { memory_bytes: 4 << 20, instructions_max, time_limit, clock, seed: 1 };
+    Arc::new(Scripts::new(settings))
 }
 
 fn begin(run: &mut ScriptRun, command: RespCommand, words: &[&[u8]]) {

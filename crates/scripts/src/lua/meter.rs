@@ -1,4 +1,4 @@
-//! The memory and the time that a script takes.
+//! The memory, the instructions and the time that a script takes.
 //!
 //! Whatever takes time passes a *checkpoint* now and then: instructions by Lua's hook, the compiler by its reader, the
 //! collector by the allocator, chains of colliding keys by `metering.h`, our libraries by counting their steps. There
@@ -41,6 +41,8 @@ const ALIGNMENT: usize = 8;
 pub(crate) enum Halt {
     /// It wants more memory than it may have.
     Memory,
+    /// It has taken more steps than it may.
+    Instructions,
     /// Its owner says so.
     Interrupted,
     /// The fiber is dropped.
@@ -63,6 +65,8 @@ pub(crate) struct Meter {
     /// Since the last checkpoint.
     steps: Cell<usize>,
     checkpoints: Cell<u32>,
+    /// That the job may still take.
+    steps_left: Cell<u64>,
     /// Set by the first checkpoint of a slice: short scripts never read the clock.
     slice_end: Cell<Option<Duration>>,
 }
@@ -81,6 +85,7 @@ impl Meter {
             halt: Cell::new(None),
             steps: Cell::new(0),
             checkpoints: Cell::new(0),
+            steps_left: Cell::new(0),
             slice_end: Cell::new(None),
         }
     }
@@ -107,8 +112,10 @@ impl Meter {
         self.halt.set(Some(Halt::Dismissed));
     }
 
-    /// Makes it ready for the next job, which goes on with the slice of the last one unless it `is_first`.
-    pub(crate) fn begin(&self, is_first: bool) {
+    /// Makes it ready for a job of at most so many steps, which goes on with the slice of the last one unless it
+    /// `is_first`.
+    pub(crate) fn begin(&self, steps_max: u64, is_first: bool) {
+        self.steps_left.set(steps_max);
         self.halt.set(None);
         self.slice_end.set(self.slice_end.get().filter(|_| !is_first));
     }
@@ -152,6 +159,10 @@ impl Meter {
         let passed = (self.steps.get() / CHECKPOINT_STEPS) as u32;
         self.steps.set(self.steps.get() % CHECKPOINT_STEPS);
         self.checkpoints.set(self.checkpoints.get().saturating_add(passed));
+        match self.steps_left.get().checked_sub(u64::from(passed) * CHECKPOINT_STEPS as u64) {
+            Some(left) => self.steps_left.set(left),
+            None => self.halt(Halt::Instructions),
+        }
         self.pause_if_due();
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ask, eval, node, node_with};
+use super::{ask, eval, node, node_with, node_within};
 use crate::ScriptRun;
 use ringlane_protocol::resp::RespCommand::{FCall, FunctionLoad};
 
@@ -108,6 +108,20 @@ fn the_known_overflows_are_none() {
         ("local function f() return coroutine.wrap(f)() end f()", "stack overflow"),
         ("local function f() return 1 + f() end f()", "stack overflow"),
     ]);
+}
+
+#[test]
+fn each_script_has_so_many_instructions_whatever_the_time_is() {
+    let run = &mut ScriptRun::new(node_within(1_000_000, Duration::MAX));
+    for script in [
+        "for i = 1, 1.1e6 do end",
+        "while true do pcall(function() while true do end end) end",
+        "coroutine.wrap(function() while true do end end)()",
+        "return ('a'):rep(60):find(('a*'):rep(30) .. 'b')",
+    ] {
+        assert!(eval(run, script).contains("--script-instructions"), "{script}");
+        (0..2).for_each(|_| assert_eq!(eval(run, "for i = 1, 7e5 do end return 1"), ":1"));
+    }
 }
 
 #[test]
