@@ -197,8 +197,11 @@ fn functions_and_what_they_have_written_outlive_the_process() {
         let client = &mut server.connect();
         if first {
             assert_eq!(ask(client, &["FUNCTION", "LOAD", library]), "counting");
-            assert_eq!(ask(client, &["SAVE"]), "+OK");
+            let other = library.replace("count", "other");
+            assert_eq!(ask(client, &["FUNCTION", "LOAD", &other]), "othering");
+            assert_eq!(ask(client, &["FUNCTION", "DELETE", "othering"]), "+OK");
         }
+        assert_eq!(ask(client, &["FCALL", "other", "0"]), "-ERR Function not found");
         for key in ["a", "b", "c", "d"] {
             assert_eq!(ask(client, &["FCALL", "count", "1", key, "1"]), format!(":{}", before + 1));
             assert_eq!(

@@ -280,6 +280,8 @@ fn start_cores(
     let other_files = preflight::files_besides_connections(core_count, &config);
     let node = Arc::new(Node::new(config, doorbells, tls, other_files));
 
+    let kept = node.scripts.iter().try_for_each(|it| scripts::keep(it, &node.config));
+    kept.map_err(ServerError::Snapshot)?;
     let scripts = node.scripts.clone().map(|scripts| {
         Arc::new(ScriptHost::new(scripts, node.config.limits(), hash_secret.clone(), core_count))
     });

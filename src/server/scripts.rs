@@ -1,10 +1,14 @@
 //! What scripts need of the world: a clock, a seed, and a file beside the snapshots for the libraries of functions.
+//!
+//! That file is written with each snapshot. A node with a log of writes also has a thread write it after each change.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::task::Wake;
+use std::thread::{self, Thread};
 use std::time::Instant;
 
 use crate::config::Config;
@@ -39,12 +43,49 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
     Some(scripts)
 }
 
+/// The thread that writes the libraries whenever they have changed.
+struct LibraryKeeper(Thread);
+
+impl Wake for LibraryKeeper {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Starts that thread, if the node logs its writes.
+///
+/// # Errors
+/// A sentence that says why the node does not start.
+pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String> {
+    let (Some(snapshots), Some(_)) = (&config.snapshots, &config.journal) else { return Ok(()) };
+    let (kept, directory) = (Arc::clone(scripts), snapshots.directory.clone());
+    let keeping = move || {
+        loop {
+            thread::park();
+            let Some(revision) = kept.unkept_revision() else { continue };
+            let outcome = save(&kept, &directory).inspect_err(|error| {
+                log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
+            });
+            kept.note_kept(revision, outcome.is_ok());
+        }
+    };
+    let started = thread::Builder::new().name("libraries".into()).spawn(keeping);
+    let started =
+        started.map_err(|error| format!("cannot start the thread for functions: {error}"))?;
+    scripts.keep_by(Arc::new(LibraryKeeper(started.thread().clone())).into());
+    Ok(())
+}
+
 /// Writes the libraries to the directory of snapshots, in place of those that are there.
 pub(super) fn save(scripts: &Scripts, directory: &Path) -> io::Result<()> {
+    // Whoever writes last must have dumped last.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _alone = WRITING.lock().expect("a panic ends the process");
     let unfinished = directory.join(LIBRARIES).with_extension("new");
     let mut file =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
     file.write_all(&scripts.dump())?;
     file.sync_all()?;
-    fs::rename(unfinished, directory.join(LIBRARIES))
+    fs::rename(unfinished, directory.join(LIBRARIES))?;
+    File::open(directory)?.sync_all()
 }

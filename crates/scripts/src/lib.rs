@@ -11,6 +11,7 @@
 mod code;
 mod exchange;
 mod interpreter;
+mod keeping;
 mod libraries;
 mod lua;
 mod managing;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::keeping::Keeping;
 use crate::registry::{Registry, ScriptCounts};
 
 /// What scripts may take.
@@ -49,6 +50,7 @@ pub struct Scripts {
     registry: Mutex<Registry>,
     /// Rises when something is taken out of the registry that cores must forget.
     edition: AtomicU64,
+    pub(crate) keeping: Keeping,
     numbers: AtomicU64,
     long: Mutex<Vec<Arc<LongScript>>>,
     busy_after_millis: AtomicU64,
@@ -64,6 +66,7 @@ impl Scripts {
             settings,
             registry: Mutex::default(),
             edition: AtomicU64::new(0),
+            keeping: Keeping::default(),
             numbers: AtomicU64::new(0),
             long: Mutex::default(),
             busy_after_millis: AtomicU64::new(u64::MAX),

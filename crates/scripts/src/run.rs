@@ -20,6 +20,7 @@ use crate::replies::write_line;
 mod foreign;
 
 const NO_FUNCTION: &str = "ERR Function not found";
+const NOT_KEPT: &str = "MISCONF the libraries have changed, but could not be written to --snapshot-dir: see the node's log";
 /// Longest script or library: its digest is computed at once.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 /// Most libraries that one command loads.
@@ -77,6 +78,8 @@ enum Stage {
         words: Vec<u8>,
     },
     Running,
+    /// The answer waits until this revision of the libraries is on the disk.
+    Keeping(u64),
 }
 
 /// An interpreter, and the command that it works on.
@@ -149,6 +152,10 @@ impl ScriptRun {
             FunctionRestore => {
                 read_dump(arguments).and_then(|(texts, it)| self.register(texts, it))
             }
+            FunctionDelete | FunctionFlush => self
+                .node
+                .manage(command, arguments, &mut DataWriter(&mut self.buffer))
+                .map(|()| self.keep_libraries()),
             _ => self.node.manage(command, arguments, &mut DataWriter(&mut self.buffer)),
         };
         outcome.unwrap_or_else(|error| self.fail(&error));
@@ -195,8 +202,8 @@ impl ScriptRun {
 
     /// Goes on until it wants something.
     pub fn resume(&mut self) -> ScriptStep {
-        while let Some(fiber) =
-            self.fiber.as_mut().filter(|_| !matches!(self.stage, Stage::Answered))
+        while !matches!(self.stage, Stage::Answered | Stage::Keeping(_))
+            && let Some(fiber) = self.fiber.as_mut()
         {
             // While a script is paused the buffer may be anywhere, so it is only ever exchanged.
             self.buffer = fiber.exchange().buffer.replace(mem::take(&mut self.buffer));
@@ -213,6 +220,14 @@ impl ScriptRun {
                 Event::Check => return ScriptStep::Check,
                 Event::Pause => return ScriptStep::Pause,
                 Event::Done => self.follow().unwrap_or_else(|error| self.fail(&error)),
+            }
+        }
+        if let Stage::Keeping(revision) = self.stage {
+            self.watch();
+            match (self.node.keeping.outcome(revision), self.verdict.take()) {
+                (None, None) => return ScriptStep::Pause,
+                (Some(true), _) => self.stage = Stage::Answered,
+                _ => self.fail(NOT_KEPT),
             }
         }
         if let Some(long) = self.long.take() {
@@ -400,7 +415,15 @@ impl ScriptRun {
         } else {
             answer.word("OK")
         }
+        self.keep_libraries();
         Ok(())
+    }
+
+    /// Holds back the answer to a change of the libraries, if that has to be on the disk first.
+    fn keep_libraries(&mut self) {
+        if let Some(revision) = self.node.keeping.note_change() {
+            (self.stage, self.has_written) = (Stage::Keeping(revision), true);
+        }
     }
 
     /// Gives the interpreter a job.
@@ -428,7 +451,7 @@ impl ScriptRun {
             return Err(verdict.into());
         }
         match stage {
-            Stage::Answered | Stage::Running => Ok(()),
+            Stage::Answered | Stage::Running | Stage::Keeping(_) => Ok(()),
             _ if Data(&self.buffer).is_error() => Ok(()),
             Stage::Compiling(code, words) => {
                 self.node.registry().add_script(&code, words.is_none());

@@ -229,10 +229,11 @@ impl Engine {
 
     fn may_begin_at_once(&self, call: &ScriptCall<Arguments<'_>>) -> bool {
         if !call.command.runs_script() {
-            // What needs an interpreter stands in line, so that few are at work.
+            use RespCommand::*;
+            // What needs an interpreter stands in line, so that few are at work. So does what may wait for the disk.
             return !matches!(
                 call.command,
-                RespCommand::ScriptLoad | RespCommand::FunctionLoad | RespCommand::FunctionRestore
+                ScriptLoad | FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush
             );
         }
         let is_here = match self.config.core_count {
