@@ -496,7 +496,7 @@ fn settings_change_together_or_not_at_all() {
     let mut change =
         |words: &str| connection.ask(&format!("CONFIG SET timeout 7 {words}"))[0].clone();
     assert!(change("maxclients 9000000").contains("'maxclients') - 9000000 connections are too"));
-    assert!(change("maxmemory 1kb").starts_with("-ERR CONFIG SET failed"));
+    assert!(change("maxmemory 1mb").starts_with("-ERR CONFIG SET failed"));
     let mut setting = |name: &str| connection.ask(&format!("CONFIG GET {name}"))[4].clone();
     assert_eq!(setting("timeout").trim(), "0");
     assert_eq!(connection.ask("CONFIG SET maxclients 1 maxmemory 80mb"), ["+OK"]);

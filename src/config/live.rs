@@ -62,7 +62,13 @@ macro_rules! live {
 
 /// All settings that can change.
 pub const LIVE: &[LiveSetting] = &[
-    live!("memory", memory_bytes, show_size, size),
+    LiveSetting {
+        name: "memory",
+        show: |config| Some(show_size(config.starved_bytes.unwrap_or(config.memory_bytes))),
+        set: |config, text| {
+            size(text).map(|bytes| (config.memory_bytes, config.starved_bytes) = (bytes, None))
+        },
+    },
     live!("max-entries", items_max, show_count, |text| or_none(text, count)),
     live!("eviction", eviction, |it: ringlane_shard::Eviction| it.name().into(), eviction),
     live!("lfu-log-factor", lfu.log_factor, show, number),
@@ -137,6 +143,9 @@ pub fn changed(start: &Config, now: &Config, wanted: &[Assignment]) -> Result<Co
     let mut config = now.clone();
     config.memory_bytes_max = start.memory_bytes_max.or(Some(start.memory_bytes));
     for (name, value) in wanted {
+        if redis::apply(start, &mut config, name, value)? {
+            continue;
+        }
         let setting = LiveSetting::named(name).ok_or_else(|| {
             let name = printable(&shortened(name));
             ConfigError(format!("{name} cannot change while the node runs: these can: {}", names()))

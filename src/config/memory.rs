@@ -15,6 +15,9 @@ impl Config {
 
     /// The most items of core `core`. The parts of all cores add up to the limit.
     pub fn core_items_max(&self, core: usize) -> Option<u64> {
+        if self.starved_bytes.is_some() && self.eviction != ringlane_shard::Eviction::None {
+            return Some(0);
+        }
         let cores = self.core_count() as u64;
         self.items_max.map(|items| (u64::from(items) + core as u64) / cores)
     }

@@ -115,6 +115,8 @@ pub struct Config {
     pub memory_bytes: u64,
     /// To which that can be raised while the node runs; addresses are reserved for it. `None` for no more.
     pub memory_bytes_max: Option<u64>,
+    /// A `maxmemory` of less than any node needs, while a client has set one: all that may take memory is refused.
+    pub starved_bytes: Option<u64>,
     /// Most items, all cores together. `None` for as many as fit.
     pub items_max: Option<u32>,
     /// Allocate all of that memory at startup and lock it into RAM.
@@ -316,6 +318,7 @@ impl Default for Config {
             cpus: vec![0],
             memory_bytes: MEMORY_BYTES,
             memory_bytes_max: None,
+            starved_bytes: None,
             items_max: None,
             lock_memory: false,
             item_bytes_max: Limits::default().item_bytes_max,

@@ -20,6 +20,7 @@ impl Engine {
     pub(crate) fn note_adjustments(&mut self) {
         self.has_adjustments = self.config.default_ttl.is_some()
             || self.checks_rights
+            || self.is_starved
             || self.transactions.busy_cores != 0
             || self.has_unusual_owners()
             || self.service != crate::Service::Full

@@ -16,6 +16,8 @@ use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::users::{Denial, KeyUse, Rights, User};
 
+mod starving;
+
 /// Different refusals that are kept until the caller takes them; further ones are only counted.
 const KEPT_MAX: usize = 32;
 
@@ -73,6 +75,9 @@ impl Engine {
             self.refuse_while_loading(session, (batch, beyond), now, out, outbox);
         } else if self.transactions.busy_cores != 0 {
             self.refuse_while_busy(session, (batch, beyond), now, out);
+        }
+        if self.is_starved {
+            self.refuse_while_starved(session, (batch, beyond), now, out, outbox);
         }
         self.authorize_rights(session, (batch, beyond), now, out, outbox);
     }

@@ -28,7 +28,7 @@ use ringlane_shard::Shard;
 use ringlane_types::channel::Publication;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Databases;
-use ringlane_types::request::{Consistency, Operation, Request, Response};
+use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::users::User;
 
@@ -262,6 +262,7 @@ pub struct Engine {
     /// Requests that users had no right to, for the caller to take.
     pub denials: Denials,
     checks_rights: bool,
+    is_starved: bool,
     pinned: Databases,
     service: Service,
     config: EngineConfig,
@@ -290,6 +291,7 @@ impl Engine {
             room_budget: u32::MAX,
             denials: Denials::default(),
             checks_rights: false,
+            is_starved: false,
             pinned: Databases::NONE,
             service: Service::Full,
             transactions: Transactions::new(&config.hash_secret),
@@ -588,11 +590,4 @@ struct Asked<'b> {
     reply: Reply<'b>,
     /// The core that owns the key: its hash is computed only once.
     owner: u32,
-}
-
-impl Asked<'_> {
-    #[inline]
-    fn may_take_long(&self) -> bool {
-        matches!(&self.request.operation, Operation::Call(call) if call.may_take_long())
-    }
 }

@@ -1,6 +1,7 @@
 //! What work counts in requests, by which turns are measured.
 
-use crate::Session;
+use crate::{Asked, Session};
+use ringlane_types::request::Operation;
 
 /// How many requests an item evicted or moved by a store counts as.
 pub const WORK_WEIGHT: u32 = 2;
@@ -30,5 +31,13 @@ impl Session {
     /// Takes requests, or what counts as such, from the quantum of the connection.
     pub(crate) fn spend(&mut self, requests: u32) {
         self.quantum = self.quantum.saturating_sub_unsigned(requests);
+    }
+}
+
+impl Asked<'_> {
+    /// Whether no other request is performed at once with it.
+    #[inline]
+    pub(crate) fn may_take_long(&self) -> bool {
+        matches!(&self.request.operation, Operation::Call(call) if call.may_take_long())
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn is_name(name: &[u8]) -> bool {
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }
 
-/// What a script or function declares. Only `no-writes` changes anything here.
+/// What a script or function declares. Only `no-writes` and `allow-oom` change anything here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flags(u8);
 
@@ -55,6 +55,11 @@ impl Flags {
 
     pub(crate) fn forbid_writes(self) -> bool {
         self.0 & 1 == 1
+    }
+
+    /// Whether it runs though the node has no memory.
+    pub(crate) fn need_no_memory(self) -> bool {
+        self.0 & 0b11 != 0
     }
 }
 

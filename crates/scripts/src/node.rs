@@ -55,6 +55,7 @@ pub struct Scripts {
     long: Mutex<Vec<Arc<LongScript>>>,
     busy_after_millis: AtomicU64,
     busy_cores: AtomicU64,
+    pub(crate) is_starved: AtomicBool,
 }
 
 const SOUND: &str = "a panic ends the process";
@@ -71,6 +72,7 @@ impl Scripts {
             long: Mutex::default(),
             busy_after_millis: AtomicU64::new(u64::MAX),
             busy_cores: AtomicU64::new(0),
+            is_starved: AtomicBool::new(false),
         }
     }
 
@@ -82,6 +84,11 @@ impl Scripts {
     /// Has scripts count as busy once they have run for this long.
     pub fn set_busy_after(&self, span: Duration) {
         self.busy_after_millis.store(span.as_millis() as u64, Relaxed);
+    }
+
+    /// Has scripts be refused as by a Redis that has more than its `maxmemory`, or no longer.
+    pub fn set_starved(&self, is_starved: bool) {
+        self.is_starved.store(is_starved, Relaxed);
     }
 
     /// The cores whose keys a busy script holds, each as the bit of its number modulo 64.

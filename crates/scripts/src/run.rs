@@ -1,11 +1,12 @@
 //! One command about scripts after another, each from its arguments to its answer.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use ringlane_protocol::resp::RespCommand;
+use ringlane_protocol::resp::{OUT_OF_MEMORY, RespCommand};
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::{Data, DataWriter};
 
@@ -102,6 +103,8 @@ pub struct ScriptRun {
     /// The name of the function and the number of its keys, for who asks what runs.
     heading: Vec<u8>,
     may_write: bool,
+    /// Its first write must not take memory.
+    is_starved: bool,
     has_written: bool,
     calls: u32,
     long: Option<Arc<LongScript>>,
@@ -128,6 +131,7 @@ impl ScriptRun {
             stage: Stage::Answered,
             heading: Vec::new(),
             may_write: false,
+            is_starved: false,
             has_written: false,
             calls: 0,
             long: None,
@@ -178,10 +182,14 @@ impl ScriptRun {
         self.fiber.as_ref().is_some_and(|fiber| fiber.exchange().version3.get())
     }
 
-    /// Notes that the script is about to write. The error says why it must not.
-    pub fn begin_write(&mut self) -> Result<(), &'static str> {
+    /// Notes that the script is about to write by this command. The error says why it must not.
+    pub fn begin_write(&mut self, command: RespCommand) -> Result<(), &'static str> {
         if !self.may_write {
             return Err("ERR Write commands are not allowed from read-only scripts.");
+        }
+        // One that has written is not left half done.
+        if self.is_starved && !self.has_written && command.may_grow() {
+            return Err(OUT_OF_MEMORY);
         }
         if self
             .long
@@ -362,6 +370,11 @@ impl ScriptRun {
             return Err("ERR Can not execute a script with write flag using *_ro command.".into());
         }
         self.may_write = !flags.forbid_writes() && matches!(self.command, Eval | EvalSha | FCall);
+        self.is_starved = self.node.is_starved.load(Relaxed) && !flags.need_no_memory();
+        // Without a first line that could have flags, only its commands tell whether it needs memory.
+        if self.is_starved && code.text.starts_with(b"#!") {
+            return Err(OUT_OF_MEMORY.into());
+        }
         self.start(code, Task::Run { function, keys, version3: self.version3 }, Stage::Running)
     }
 

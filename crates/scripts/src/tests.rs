@@ -213,7 +213,7 @@ fn only_a_script_that_has_not_written_is_killed() {
         run.cores = 2;
         begin(run, Eval, &[b"redis.call('x') while true do end", b"0"]);
         while run.resume() != ScriptStep::Call {}
-        assert!(!writes || run.begin_write().is_ok());
+        assert!(!writes || run.begin_write(Set).is_ok());
         run.buffer = b":1\r\n".to_vec();
         assert_eq!((run.resume(), node.busy_cores()), (ScriptStep::Pause, 2));
         assert!(ask(other, ScriptKill, &[]).starts_with(killing));

@@ -3,9 +3,9 @@
 //! Settings that Redis lacks go by their own names.
 
 use super::{Assignment, LiveSetting, shortened};
-use crate::config::LogLevel;
 use crate::config::thresholds::OLD_NAMES;
 use crate::config::values::{by_name, printable};
+use crate::config::{Config, ConfigError, LogLevel, require};
 use ringlane_protocol::resp::SLOW_LOG_ENTRIES_MAX;
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::key_event::KeyspaceEvents;
@@ -27,6 +27,11 @@ const LOG_LEVELS: [(&str, LogLevel); 5] = [
 ];
 /// No name or value is longer; more of one is not looked at.
 const WORD_BYTES_MAX: usize = 256;
+/// Assignments that only CONFIG SET makes, for [`apply`].
+const LITTLE_MEMORY: &str = "redis: maxmemory";
+const SCHEDULE: &str = "redis: save";
+const NOTHING: &str = "redis: nothing";
+const IMMUTABLE: &str = "can't set immutable config";
 
 /// Reads `name value ...`.
 ///
@@ -71,8 +76,14 @@ fn translate(name: &str, value: &str) -> Result<Assignment, String> {
         "list-max-listpack-size" => (name, number(i32::MIN.into(), i32::MAX.into())?),
         "maxmemory" => {
             let bytes = memory_size(value.as_bytes()).ok_or("argument must be a memory value")?;
-            ("memory", format!("{bytes}B"))
+            match bytes {
+                ..ringlane_shard::MEMORY_BYTES_MIN => (LITTLE_MEMORY, bytes.to_string()),
+                _ => ("memory", format!("{bytes}B")),
+            }
         }
+        "save" => (SCHEDULE, value.into()),
+        // It chooses among encodings of which there is one here.
+        "list-compress-depth" => (NOTHING, number(0, i32::MAX.into())?),
         "maxmemory-policy" => {
             let reason = "argument(s) must be one of the following:";
             ("eviction", by_name(&POLICIES, value, reason)?.into())
@@ -90,9 +101,39 @@ fn translate(name: &str, value: &str) -> Result<Assignment, String> {
         "notify-keyspace-events" => (name, value.parse::<KeyspaceEvents>()?.to_string()),
         "slowlog-log-slower-than" => (name, number(-1, i32::MAX.into())?),
         "slowlog-max-len" => (name, number(0, SLOW_LOG_ENTRIES_MAX.into())?),
-        _ => (LiveSetting::named(name).ok_or("can't set immutable config")?.name, value.into()),
+        _ => (LiveSetting::named(name).ok_or(IMMUTABLE)?.name, value.into()),
     };
     Ok((name.into(), value))
+}
+
+/// Makes an assignment that stands for none of our settings, on a node that has begun with `start`. False for any other.
+pub(super) fn apply(
+    start: &Config,
+    config: &mut Config,
+    name: &str,
+    value: &str,
+) -> Result<bool, ConfigError> {
+    match (name, value.parse()) {
+        // There is always a limit.
+        (LITTLE_MEMORY, Ok(0)) => {
+            (config.memory_bytes, config.starved_bytes) = (start.memory_bytes, None)
+        }
+        (LITTLE_MEMORY, Ok(bytes)) => {
+            require(config.cluster.is_none(), || {
+                format!("{bytes} bytes are too little for a node that keeps copies for others")
+            })?;
+            config.starved_bytes = Some(bytes);
+        }
+        (SCHEDULE, _) => require(value == schedule(config), || IMMUTABLE.into())?,
+        (NOTHING, _) => {}
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
+/// What Redis calls `save`.
+pub fn schedule(config: &Config) -> String {
+    config.snapshots.as_ref().map(|snapshots| snapshots.schedule.to_string()).unwrap_or_default()
 }
 
 /// Redis' name for a log level, or for the next one that says more.

@@ -28,7 +28,11 @@ impl CoreState {
         engine.shard.set_items_max(new.core_items_max(core));
         engine.shard.set_thresholds(new.thresholds);
         engine.set_default_ttl(new.default_ttl);
-        self.node.scripts.iter().for_each(|it| it.set_busy_after(new.scripts.busy_after));
+        engine.set_starved(new.starved_bytes.is_some());
+        if let Some(scripts) = &self.node.scripts {
+            scripts.set_busy_after(new.scripts.busy_after);
+            scripts.set_starved(new.starved_bytes.is_some());
+        }
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
         self.limits = Rc::new(new.limits());
         if cluster.hot_keys.window != old.hot_keys.window {

@@ -10,7 +10,8 @@ use ringlane_types::data::{Data, DataItem, DataWriter};
 use ringlane_types::request::{Hit, Response};
 use ringlane_types::time::{Deadline, Instant};
 
-const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+/// The error for a lack of memory.
+pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 const TOO_LARGE: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 const UNCERTAIN: &str = "ERR outcome unknown: the node that keeps the key went away";
 const FORBIDDEN: &str = "NOPERM this user has no permissions for the command or its key";

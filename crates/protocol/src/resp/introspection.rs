@@ -139,8 +139,11 @@ fn information(command: RespCommand, answer: &mut DataWriter<'_>) {
     let mut flags = Vec::new();
     match spec.access_max {
         Access::Read => flags.push("readonly"),
-        Access::Write | Access::Overwrite => flags.extend(["write", "denyoom"]),
+        Access::Write | Access::Overwrite => flags.push("write"),
         Access::None => {}
+    }
+    if command.may_grow() {
+        flags.push("denyoom");
     }
     if spec.categories.contain(Categories::ADMIN) {
         flags.push("admin");

@@ -15,6 +15,7 @@ mod clients;
 mod command;
 mod decode;
 mod encode;
+mod growth;
 mod introspection;
 mod options;
 #[cfg(test)]
@@ -35,7 +36,8 @@ pub use decode::{
     About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, Watched, ends_pause,
 };
 pub use encode::{
-    UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list, popped,
+    OUT_OF_MEMORY, UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list,
+    popped,
 };
 pub(super) use encode::{encode_further_part, encode_gathered};
 pub use ringlane_types::dump::{dumped, restored};

@@ -90,7 +90,6 @@ pub(super) fn answer_slow_log(node: &Node, query: SlowLogQuery) -> Vec<u8> {
 pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let config = node.settings();
     let Config { memory_bytes, slow_log, .. } = *config;
-    let schedule = config.snapshots.as_ref().map(|snapshots| snapshots.schedule.to_string());
     let mut settings = vec![
         ("appendonly", if config.journal.is_some() { "yes" } else { "no" }.to_owned()),
         (
@@ -108,13 +107,14 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ("lua-time-limit", config.scripts.busy_after.as_millis().to_string()),
         ("databases", config.limits().databases.to_string()),
         ("latency-monitor-threshold", (crate::latency::STALL_MICROS / 1000).to_string()),
+        ("list-compress-depth", "0".to_owned()),
         ("loglevel", redis::log_level_name(config.log).to_owned()),
         ("maxclients", config.connections_max.to_string()),
-        ("maxmemory", memory_bytes.to_string()),
+        ("maxmemory", config.starved_bytes.unwrap_or(memory_bytes).to_string()),
         ("maxmemory-policy", eviction_name(config.eviction).to_owned()),
         ("notify-keyspace-events", node.keyspace_events().to_string()),
         ("port", config.port.to_string()),
-        ("save", schedule.unwrap_or_default()),
+        ("save", redis::schedule(&config)),
         ("slowlog-log-slower-than", slow_log.threshold_micros.to_string()),
         ("slowlog-max-len", slow_log.entries_max.to_string()),
         ("timeout", config.idle_timeout.map_or(0, |timeout| timeout.as_secs()).to_string()),

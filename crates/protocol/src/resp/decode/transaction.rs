@@ -29,6 +29,8 @@ pub struct Collected {
     watched_bytes: usize,
     /// Why no command is performed, if one could not be collected.
     refusal: Option<&'static str>,
+    /// Whether the last command [may grow](RespCommand::may_grow), and whether any may.
+    growth: (bool, bool),
     /// What the connection accepted before MULTI.
     mode_before: Mode,
 }
@@ -96,6 +98,11 @@ impl RespDecoder {
     pub fn collected_count(&self) -> Option<u32> {
         let is_open = self.mode == Mode::Collecting;
         self.transaction.as_ref().filter(|_| is_open).map(|collected| collected.count)
+    }
+
+    /// Whether the last command since MULTI [may grow](RespCommand::may_grow), and whether any may.
+    pub fn collected_growth(&self) -> (bool, bool) {
+        self.transaction.as_ref().map_or((false, false), |collected| collected.growth)
     }
 
     /// The number of watched keys.
@@ -181,7 +188,7 @@ impl RespDecoder {
     }
 
     /// Notes that a command between MULTI and EXEC was refused.
-    pub(super) fn note_refusal(&mut self) {
+    pub fn note_refusal(&mut self) {
         if self.mode == Mode::Collecting
             && let Some(collected) = &mut self.transaction
         {
@@ -236,6 +243,7 @@ impl RespDecoder {
             collected.commands.extend_from_slice(words.0);
             collected.count += 1;
         }
+        collected.growth = (command.may_grow(), collected.growth.1 || command.may_grow());
         // It counts when it is performed.
         self.command = None;
         Ok(Step::Answer { consumed, answer: Answer::Bytes(b"+QUEUED\r\n"), skip: 0 })

@@ -180,7 +180,7 @@ impl Runner {
         let admitted = command.and_then(|command| {
             let is_message = matches!(command, RespCommand::Publish | RespCommand::SPublish);
             let writes = command.spec().command.categories.contain(Categories::WRITE);
-            if writes || is_message { self.run.begin_write() } else { Ok(()) }
+            if writes || is_message { self.run.begin_write(command) } else { Ok(()) }
         });
         admitted.unwrap_or_else(|error| self.refuse(error));
     }

@@ -1,0 +1,98 @@
+//! What clients are told while `maxmemory` is less than any node needs: OOM, to all that may take more memory.
+//!
+//! With any real limit it is the shard that refuses, when it finds no room. Then nothing is known beforehand.
+
+use crate::{Asked, Batch, BoundedOutput, Engine, Outbox, Session, WORK_WEIGHT};
+use ringlane_protocol::resp::{OUT_OF_MEMORY, TransactionCommand};
+use ringlane_protocol::{Answer, Decoder, ReplyForm, Step};
+use ringlane_types::request::{Operation, Response};
+use ringlane_types::time::Instant;
+
+fn may_grow(Asked { request, reply, .. }: &Asked<'_>) -> bool {
+    match (reply.form, &request.operation) {
+        (ReplyForm::Resp(form), _) => form.command.may_grow(),
+        (_, Operation::Get(get)) => get.vivify.is_some(),
+        (_, Operation::Delete(_)) => false,
+        (_, operation) => operation.may_change(),
+    }
+}
+
+impl Engine {
+    /// Has all that may take more memory be refused, or no longer. Only for a standalone node.
+    pub fn set_starved(&mut self, is_starved: bool) {
+        self.is_starved = is_starved;
+        self.note_adjustments();
+    }
+
+    /// Answers what may take more memory, and leaves the rest in `batch` and `beyond`.
+    pub(super) fn refuse_while_starved<'b>(
+        &mut self,
+        session: &mut Session,
+        (batch, beyond): (&mut Batch<'b>, &mut Option<Step<'b>>),
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let (count, work) = (batch.len() as u32, self.shard.work());
+        // One at a time, so that refusals have their places among the answers.
+        for asked in batch.drain(..) {
+            if may_grow(&asked) {
+                self.refuse_request(session, (&asked.reply, Response::OutOfMemory), now, out);
+                continue;
+            }
+            let alone = &mut Batch::from_iter([asked]);
+            self.authorize_rights(session, (alone, &mut None), now, out, outbox);
+            self.execute_among_locks(alone, session, now, out, outbox);
+        }
+        session.spend(count + WORK_WEIGHT * self.shard.work().wrapping_sub(work));
+        let grows = |form| matches!(form, ReplyForm::Resp(form) if form.command.may_grow());
+        let (consumed, skip) = match *beyond {
+            Some(Step::StoreHeader { consumed, reply, value_bytes, trailer_bytes, .. }) => {
+                self.refuse_request(session, (&reply, Response::OutOfMemory), now, out);
+                (consumed, u64::from(value_bytes) + u64::from(trailer_bytes))
+            }
+            Some(
+                Step::Transaction { consumed, reply, .. } | Step::Admin { consumed, reply, .. },
+            ) if grows(reply.form) => {
+                self.refuse_request(session, (&reply, Response::OutOfMemory), now, out);
+                (consumed, 0)
+            }
+            _ => return self.refuse_collected(session, beyond, (OUT_OF_MEMORY, true), out),
+        };
+        *beyond = Some(Step::Answer { consumed, answer: Answer::Silence, skip });
+    }
+
+    /// Discards a transaction with this `error`, if `beyond` adds a command to it or is its EXEC. With
+    /// `only_if_growing`, commands that take no memory pass.
+    pub(crate) fn refuse_collected(
+        &mut self,
+        session: &mut Session,
+        beyond: &mut Option<Step<'_>>,
+        (error, only_if_growing): (&str, bool),
+        out: &mut impl BoundedOutput,
+    ) {
+        let Decoder::Resp(decoder) = &mut session.decoder else { return };
+        let (last_grows, any_grows) = decoder.collected_growth();
+        let (consumed, prefix, is_answered) = match *beyond {
+            Some(Step::Answer { consumed, answer: Answer::Bytes(b"+QUEUED\r\n"), .. })
+                if last_grows || !only_if_growing =>
+            {
+                decoder.note_refusal();
+                (consumed, "", true)
+            }
+            Some(Step::Transaction { consumed, command: TransactionCommand::Execute, reply })
+                if any_grows || !only_if_growing =>
+            {
+                decoder.take_collected();
+                (consumed, "EXECABORT Transaction discarded because of: ", reply.form.is_answered())
+            }
+            _ => return,
+        };
+        let line = format!("-{prefix}{error}\r\n");
+        self.commands.answered(&session.decoder, b"", line.as_bytes());
+        if is_answered {
+            self.answer(&mut session.pipeline, out, |out| out.bytes(line.as_bytes()));
+        }
+        *beyond = Some(Step::Answer { consumed, answer: Answer::Silence, skip: 0 });
+    }
+}

@@ -1,0 +1,23 @@
+//! Which commands Redis refuses when it has more than its `maxmemory`: those with the flag `denyoom`.
+
+use super::RespCommand;
+use ringlane_types::command::Access;
+
+impl RespCommand {
+    /// Whether it may take more memory than it frees. Of a script, its flags and its commands decide.
+    pub fn may_grow(self) -> bool {
+        use RespCommand::*;
+        match self {
+            FunctionLoad | FunctionRestore => true,
+            Del | Unlink | DelIfEq | GetDel | GetEx | Rename | RenameNx | Move => false,
+            Expire | PExpire | ExpireAt | PExpireAt | Persist | HDel | HPersist => false,
+            LPop | RPop | LRem | LTrim | LMPop | BLPop | BRPop | BLMPop => false,
+            SRem | SPop | SMove | ZRem | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => {
+                false
+            }
+            ZPopMin | ZPopMax | ZMPop | BZPopMin | BZPopMax | BZMPop => false,
+            XDel | XTrim => false,
+            _ => self.spec().command.access_max > Access::Read && !self.runs_script(),
+        }
+    }
+}
