@@ -105,6 +105,33 @@ fn a_script_without_an_end_is_told_of_and_killed() {
 }
 
 #[test]
+fn transactions_are_discarded_while_a_busy_script_has_all_keys() {
+    let server = start(&[
+        "--script-busy-after",
+        "10ms",
+        "--script-time-limit",
+        "10m",
+        "--script-instructions",
+        "9000000000000",
+    ]);
+    let [mut stuck, mut early, mut late] = [(); 3].map(|()| server.connect());
+    for client in [&mut early, &mut late] {
+        assert_eq!(ask(client, &["MULTI"]), "+OK");
+        assert_eq!(ask(client, &["INCR", "key"]), "+QUEUED");
+    }
+    stuck.send(&resp::command(&["EVAL", "while true do end", "0"]));
+    server.wait_for("BUSY", |server| ask(&mut server.connect(), &["PING"]).starts_with("-BUSY"));
+    assert!(
+        ask(&mut early, &["EXEC"]).starts_with("-EXECABORT Transaction discarded because of: BUSY")
+    );
+    assert!(ask(&mut late, &["INCR", "key"]).starts_with("-BUSY"));
+    assert_eq!(ask(&mut early, &["SCRIPT", "KILL"]), "+OK");
+    assert!(answer(&mut stuck).contains("killed by user"));
+    assert!(ask(&mut late, &["EXEC"]).contains("previous errors"));
+    assert_eq!(ask(&mut late, &["GET", "key"]), "$-1");
+}
+
+#[test]
 fn limits_end_a_script_and_what_it_has_written_stays() {
     let server = start(&["--script-time-limit", "1s", "--script-memory", "2MiB"]);
     let client = &mut server.connect();

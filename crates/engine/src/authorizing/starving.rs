@@ -8,6 +8,8 @@ use ringlane_protocol::{Answer, Decoder, ReplyForm, Step};
 use ringlane_types::request::{Operation, Response};
 use ringlane_types::time::Instant;
 
+const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
+
 fn may_grow(Asked { request, reply, .. }: &Asked<'_>) -> bool {
     match (reply.form, &request.operation) {
         (ReplyForm::Resp(form), _) => form.command.may_grow(),
@@ -84,7 +86,13 @@ impl Engine {
                 if any_grows || !only_if_growing =>
             {
                 decoder.take_collected();
-                (consumed, "EXECABORT Transaction discarded because of: ", reply.form.is_answered())
+                (consumed, DISCARDED, reply.form.is_answered())
+            }
+            // It has been discarded before, but this is the reason that Redis names.
+            Some(Step::Answer { consumed, answer: Answer::Bytes(answer), .. })
+                if !only_if_growing && answer.starts_with(b"-EXECABORT") =>
+            {
+                (consumed, DISCARDED, true)
             }
             _ => return,
         };

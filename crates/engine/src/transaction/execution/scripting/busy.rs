@@ -48,7 +48,8 @@ impl Engine {
         if self.transactions.busy_cores == 0 {
             return;
         }
-        let is_busy = |core: u32| self.transactions.busy_cores >> (core % u64::BITS) & 1 == 1;
+        let busy_cores = self.transactions.busy_cores;
+        let is_busy = |core: u32| busy_cores >> (core % u64::BITS) & 1 == 1;
         // A command on several keys is not cut in two.
         let is_refused = |Asked { reply, owner, .. }: &Asked<'_>| {
             let is_redis = matches!(reply.form, ReplyForm::Resp(_));
@@ -73,6 +74,11 @@ impl Engine {
         }
         if let Some(consumed) = consumed {
             *beyond = Some(Step::Answer { consumed, answer: Answer::Bytes(BUSY), skip: 0 });
+        }
+        // The keys of a transaction are not known yet, so it is refused only if all are held.
+        if (0..self.config.core_count).all(is_busy) {
+            let error = str::from_utf8(BUSY[1..].trim_ascii_end()).expect("it is text");
+            self.refuse_collected(session, beyond, (error, false), out);
         }
     }
 }
