@@ -20,7 +20,7 @@ use authority::Authority;
 use ringlane::server::users_file::hash_password;
 use ringlane_protocol::MEMCACHED_COMMANDS;
 use ringlane_protocol::resp::RespCommand;
-use ringlane_types::command::{Categories, CommandSpec, Keys};
+use ringlane_types::command::{Categories, CommandSpec, Keys, Keyword};
 use support::ports::free_port;
 use support::{Server, resp};
 
@@ -154,10 +154,14 @@ fn check_redis(scene: &Scene) {
             words.resize(words.len().max(place as usize + 1), "own");
             words[keys.counted as usize] = "1";
         }
-        if name == "XREAD" {
-            (words[1], words[3]) = ("STREAMS", "0");
-        }
-        for place in fixed.chain(counted) {
+        let stream = (keys.keyword == Some(Keyword::Streams)).then(|| {
+            // What may stand before the only stream is a group.
+            let end = words.len();
+            words[1] = "GROUP";
+            (words[end - 3], words[end - 1]) = ("STREAMS", "0");
+            end as i8 - 2
+        });
+        for place in fixed.chain(counted).chain(stream) {
             for (user, key, is_refused) in cases(&spec.command) {
                 let mut words = words.clone();
                 words[place as usize] = key;

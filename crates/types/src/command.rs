@@ -53,6 +53,17 @@ pub struct Keys {
     pub step: i8,
     /// The word that says how many more keys follow it; 0 if there is none.
     pub counted: i8,
+    /// The option that more keys follow, wherever it stands.
+    pub keyword: Option<Keyword>,
+}
+
+/// An option that keys follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keyword {
+    /// `STREAMS`: the first half of all further words.
+    Streams,
+    /// `STORE` or `STOREDIST`: the next word. It may be left out.
+    Store,
 }
 
 impl Keys {
@@ -67,7 +78,7 @@ impl Keys {
 
     /// Every `step`th word from `first` to `last`.
     pub const fn from(first: i8, last: i8, step: i8) -> Keys {
-        Keys { first, last, step, counted: 0 }
+        Keys { first, last, step, counted: 0, keyword: None }
     }
 
     /// As many as the word at this position says, behind it.
@@ -81,9 +92,22 @@ impl Keys {
         Keys { counted: position, ..self }
     }
 
-    /// Whether there can be more than one.
+    /// These, and those behind an option.
+    #[must_use]
+    pub const fn and_behind(self, keyword: Keyword) -> Keys {
+        Keys { keyword: Some(keyword), ..self }
+    }
+
+    /// Whether there can be more than one, besides one that gets a result.
     pub const fn are_many(self) -> bool {
-        self.first != self.last || self.counted != 0
+        self.first != self.last
+            || self.counted != 0
+            || matches!(self.keyword, Some(Keyword::Streams))
+    }
+
+    /// Whether only the arguments tell where they are.
+    pub const fn are_movable(self) -> bool {
+        self.counted != 0 || self.keyword.is_some()
     }
 }
 

@@ -20,7 +20,7 @@ use crate::categories::{READ_GEO, READ_HLL, WRITE_GEO, WRITE_HLL};
 use crate::categories::{READ_STREAM, SORT, WRITE_STREAM, slow};
 use ringlane_types::ValueType;
 use ringlane_types::call::Function;
-use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys};
+use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys, Keyword};
 
 /// A row: what every table says of a command, and how many words it takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,6 +194,8 @@ impl RespCommandSpec {
     }
 }
 
+const STREAMS: Keys = Keys::NONE.and_behind(Keyword::Streams);
+const STORING: Keys = Keys::FIRST.and_behind(Keyword::Store);
 const TRANSACTION: Categories = Categories::TRANSACTION.and(Categories::FAST);
 /// Has subcommands, which say what is needed.
 const ABOVE: Categories = Categories::SLOW;
@@ -466,7 +468,7 @@ commands! {
     /// Takes elements of the first list that has any.
     LMPop b"LMPOP" -4 "NUMKEYS KEY... LEFT|RIGHT [COUNT NUMBER]", Write, Keys::counted(1), All, slow(WRITE_LIST);
     /// Returns or stores the elements of a list, set or sorted set in order.
-    Sort b"SORT" -2 "KEY [BY PATTERN] [LIMIT OFFSET COUNT] [GET PATTERN...] [ASC|DESC] [ALPHA] [STORE KEY]", Read to Write, Keys::FIRST, Each, SORT.and(Categories::WRITE);
+    Sort b"SORT" -2 "KEY [BY PATTERN] [LIMIT OFFSET COUNT] [GET PATTERN...] [ASC|DESC] [ALPHA] [STORE KEY]", Read to Write, STORING, Each, SORT.and(Categories::WRITE);
     /// Returns the elements of a list, set or sorted set in order.
     SortRo b"SORT_RO" -2 "KEY [BY PATTERN] [LIMIT OFFSET COUNT] [GET PATTERN...] [ASC|DESC] [ALPHA]", Read, Keys::FIRST, Each, SORT.and(Categories::READ);
     /// Stores fields of a hash.
@@ -628,11 +630,11 @@ commands! {
     /// Stores the places within a circle or a box.
     GeoSearchStore b"GEOSEARCHSTORE" -8 "KEY KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [STOREDIST]", Write, TWO, All, WRITE_GEO;
     /// Returns the places around a point.
-    GeoRadius b"GEORADIUS" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, Keys::FIRST, Each, WRITE_GEO => GeoRadius;
+    GeoRadius b"GEORADIUS" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, STORING, Each, WRITE_GEO => GeoRadius;
     /// Returns the places around a point, and never stores them.
     GeoRadiusRo b"GEORADIUS_RO" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadius;
     /// Returns the places around one of them.
-    GeoRadiusByMember b"GEORADIUSBYMEMBER" -5 "KEY MEMBER RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, Keys::FIRST, Each, WRITE_GEO => GeoRadiusByMember;
+    GeoRadiusByMember b"GEORADIUSBYMEMBER" -5 "KEY MEMBER RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, STORING, Each, WRITE_GEO => GeoRadiusByMember;
     /// Returns the places around one of them, and never stores them.
     GeoRadiusByMemberRo b"GEORADIUSBYMEMBER_RO" -5 "KEY MEMBER RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadiusByMember;
     /// Iterates over the members of a sorted set.
@@ -666,7 +668,7 @@ commands! {
     /// Returns the entries of a stream within a range of ids, the last one first.
     XRevRange b"XREVRANGE" -4 "KEY END START [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRevRange;
     /// Returns the entries of streams behind an id each, and may wait for some.
-    XRead b"XREAD" -4 "[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...", Read, Keys::SECOND, All, slow(READ_STREAM).and(Categories::BLOCKING);
+    XRead b"XREAD" -4 "[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...", Read, STREAMS, All, slow(READ_STREAM).and(Categories::BLOCKING);
     subcommands
 
     /// Returns the encoding of a value.

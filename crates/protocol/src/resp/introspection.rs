@@ -154,14 +154,7 @@ fn information(command: RespCommand, answer: &mut DataWriter<'_>) {
     if spec.categories.contain(Categories::FAST) {
         flags.push("fast");
     }
-    let stores_by_option = matches!(
-        command,
-        RespCommand::XRead
-            | RespCommand::Sort
-            | RespCommand::GeoRadius
-            | RespCommand::GeoRadiusByMember
-    );
-    if spec.keys.counted != 0 || stores_by_option {
+    if spec.keys.are_movable() {
         flags.push("movablekeys");
     }
     answer.list(10);

@@ -41,8 +41,7 @@ fn keys_and_access_belong_together() {
         assert_eq!(spec.keys != Keys::NONE, spec.access != Access::None, "{}", spec.name);
         // What is published is answered by several cores.
         let gathers = spec.gather != Gather::Each && !spec.categories.contain(PUBSUB);
-        // No position tells where the keys behind STREAMS are.
-        assert_eq!(spec.keys.are_many() || spec.name == "XREAD", gathers, "{}", spec.name);
+        assert_eq!(spec.keys.are_many(), gathers, "{}", spec.name);
         if let Some(function) = row.function {
             assert_eq!((spec.keys.first, spec.access), (1, function.access()), "{}", spec.name);
         }
