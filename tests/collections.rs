@@ -181,19 +181,34 @@ fn random_commands_on_streams_are_answered_as_by_redis() {
         "XREVRANGE log (OLD-2 OLD COUNT 9",
         "XRANGE short - +",
         "XREAD COUNT 3 STREAMS short log OLD OLD-1",
+        "XGROUP CREATE log NUMBER OLD MKSTREAM",
+        "XGROUP CREATE log g 0 MKSTREAM",
+        "XREADGROUP GROUP g NUMBER COUNT 3 STREAMS log >",
+        "XREADGROUP GROUP g NUMBER COUNT 5 STREAMS log OLD",
+        "XACK log g OLD-1 OLD OLD-2",
+        "XCLAIM log g NUMBER 0 OLD OLD-1 JUSTID",
+        "XAUTOCLAIM log g NUMBER 0 OLD COUNT 3",
     ];
     let time = std::cell::Cell::new(0);
     compare_with_redis(100, |random| {
         let now = time.replace(time.get() + 1) + 1;
         let line = |_| {
-            let forms = if random.below(500) == 0 { &["XTRIM log MINID OLD"] } else { FORMS };
+            const RARE: &[&str] = &[
+                "XTRIM log MINID OLD",
+                "XGROUP DELCONSUMER log g NUMBER",
+                "XGROUP SETID log g OLD",
+            ];
+            let forms = if random.below(150) == 0 { RARE } else { FORMS };
             let words = random.line(forms).into_iter();
             let mut old = || (1 + random.below(now)).to_string();
             let id =
                 |word: String| word.replace("OLD", &old()).replace("ID-ANY", &format!("{now}-*"));
             words.map(id).map(|it| if it == "ID" { now.to_string() } else { it }).collect()
         };
-        (0..BATCH).map(line).collect()
+        let mut lines: Vec<Vec<String>> = (0..BATCH).map(line).collect();
+        // The error for a missing group has other words.
+        lines[0] = "XGROUP CREATE log g 0 MKSTREAM".split(' ').map(Into::into).collect();
+        lines
     });
 }
 

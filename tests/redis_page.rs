@@ -98,6 +98,16 @@ fn difference(command: RespCommand) -> &'static str {
         }
         XAdd | XTrim => "`~` trims as exactly as `=`, up to its `LIMIT`. See [streams](#streams).",
         XDel => "At most 256 ids.",
+        XReadGroup | XAutoClaim => "At most 64 entries at once. See [streams](#streams).",
+        XClaim => "At most 128 ids, of which the first 64 that can be are claimed.",
+        XGroupCreate | XGroupSetId => "`ENTRIESREAD` has no effect: the lag is counted.",
+        XInfoStream => {
+            "Without `radix-tree-*`, `entries-added` and `max-deleted-entry-id`. `FULL` shows about 250 things in all."
+        }
+        XInfoGroups => "`entries-read` is null; `lag` never is.",
+        XInfoConsumers => {
+            "`idle` counts from the last entry that it got, not from its last attempt."
+        }
         Multi => "Within `MULTI` it has the transaction discarded, as in Valkey 8.",
         Exec => "In a cluster transactions need keys of one `{tag}`: [see above](#transactions).",
         Watch => "Compares what is there: a key that came and went again has not changed.",
@@ -146,7 +156,7 @@ fn difference(command: RespCommand) -> &'static str {
         ClusterCountFailureReports => "Nodes are not voted down.",
         AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
         | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp | ScriptHelp
-        | FunctionHelp => "Lists what there is.",
+        | FunctionHelp | XGroupHelp | XInfoHelp => "Lists what there is.",
         AclSetUser | AclDelUser => {
             "For this node, until its file is read again; see [users](security.md#users)."
         }
@@ -181,8 +191,7 @@ fn difference(command: RespCommand) -> &'static str {
 
 /// Redis' commands that are missing, by the reason.
 const MISSING: &[(&str, &str)] = &[
-    ("Not written yet", "PFDEBUG PFSELFTEST XINFO XSETID"),
-    ("Streams have no consumer groups", "XACK XAUTOCLAIM XCLAIM XGROUP XPENDING XREADGROUP"),
+    ("Not written yet", "PFDEBUG PFSELFTEST XSETID"),
     (
         "Nodes have a protocol of their own, and any node answers for any key",
         "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF RESTORE-ASKING SLAVEOF SYNC",

@@ -23,6 +23,28 @@ pub(crate) const PREPARED: [&str; 8] = [
     "ZADD ranking 7 {channel}",
 ];
 
+/// The same of a command about consumer groups. `{pending}` makes a group `g` with 2,560 entries pending for `c`.
+pub(crate) fn largest_of_groups(command: RespCommand) -> &'static [(usize, &'static str)] {
+    match command {
+        XReadGroup => &[(1, "{pending}; XREADGROUP GROUP g c STREAMS stream stream 0 >")],
+        XAck => &[(1, "{pending}; XACK stream g {numbers}")],
+        XClaim => {
+            &[(1, "{pending}; XCLAIM stream g d 0 1 2 3 FORCE; XCLAIM stream g d 0 {numbers}")]
+        }
+        XAutoClaim => &[(1, "{pending}; XAUTOCLAIM stream g d 0 0 COUNT 9000")],
+        XPending => &[(1, "{pending}; XPENDING stream g; XPENDING stream g - + 9000")],
+        XGroupCreate => &[(FLOOD, "XGROUP CREATE stream g $ MKSTREAM")],
+        XGroupSetId => &[(1, "{pending}; XGROUP SETID stream g 0")],
+        XGroupDestroy => &[(1, "{pending}; XGROUP DESTROY stream g")],
+        XGroupCreateConsumer => &[(1, "{pending}; XGROUP CREATECONSUMER stream g d")],
+        XGroupDelConsumer => &[(1, "{pending}; XGROUP DELCONSUMER stream g c")],
+        XInfoStream => &[(1, "{pending}; XINFO STREAM stream; XINFO STREAM stream FULL COUNT 80")],
+        XInfoGroups => &[(1, "{pending}; XINFO GROUPS stream")],
+        XInfoConsumers => &[(1, "{pending}; XINFO CONSUMERS stream g")],
+        _ => unreachable!("{command:?} is not about groups"),
+    }
+}
+
 /// What a command does most with, as in the table for all of them.
 #[expect(clippy::too_many_lines, reason = "a table")]
 pub(crate) fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {

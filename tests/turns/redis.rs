@@ -264,6 +264,13 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         | ZPopMin | ZPopMax | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex | ZRandMember
         | ZScan | BLPop | BRPop | BZPopMin | BZPopMax | BLMove | BRPopLPush | BLMPop | BZMPop
         | XAdd | XTrim | XDel | XLen | XRange | XRevRange | XRead => collections::largest(command),
+        XReadGroup | XAck | XClaim | XAutoClaim | XPending | XGroupCreate | XGroupSetId
+        | XGroupDestroy | XGroupCreateConsumer | XGroupDelConsumer | XInfoStream | XInfoGroups
+        | XInfoConsumers => collections::largest_of_groups(command),
+        XGroup => &[(LONG, "XGROUP {key}")],
+        XInfo => &[(LONG, "XINFO {key}")],
+        XGroupHelp => &[(FLOOD, "XGROUP HELP")],
+        XInfoHelp => &[(FLOOD, "XINFO HELP")],
         // What needs another word: an unknown one is refused, however long.
         Object => &[(LONG, "OBJECT {key}"), (1, "OBJECT {names}")],
         ObjectEncoding => &[(FLOOD, "OBJECT ENCODING long"), (LONG, "OBJECT ENCODING {key}")],
@@ -320,6 +327,15 @@ fn words(word: &str) -> Vec<Vec<u8>> {
 /// The bytes of commands, separated by semicolons.
 fn encode(commands: &str) -> Vec<u8> {
     let encode = |line: &str| match line {
+        "{pending}" => {
+            let (adding, reading) =
+                ("XADD stream * field value", "XREADGROUP GROUP g c STREAMS stream >");
+            let lines = ["XGROUP CREATE stream g 0 MKSTREAM"]
+                .into_iter()
+                .chain([adding; 3000])
+                .chain([reading; 40]);
+            lines.flat_map(|line| command(&Vec::from_iter(line.split(' ')))).collect()
+        }
         "{gets}" => command(&["GET", "a"]).repeat(100_000),
         line => command(&line.split(' ').flat_map(words).collect::<Vec<_>>()),
     };

@@ -299,6 +299,7 @@ impl<M: Memory> Run<'_, '_, M> {
             XLen => self.count_entries(),
             XRange | XRevRange => self.entry_range(function == XRevRange),
             XLastId => self.show_last_id(),
+            _ if function.is_about_groups() => self.perform_on_groups(function),
             _ => self.perform_on_hash(function),
         }
     }

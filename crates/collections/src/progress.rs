@@ -44,6 +44,8 @@ pub struct SliceProgress {
     /// The places that it has found and not answered yet: what orders them, and their ranks.
     pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
+    /// Keyspace notifications have no name for what it has changed.
+    pub is_silent: bool,
     /// What its answer lacks, if that is sent in parts.
     pub rest: Option<LongAnswer>,
 }

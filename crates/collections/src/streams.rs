@@ -1,8 +1,9 @@
-//! Commands on streams: entries of fields and values under growing ids. There are no consumer groups.
+//! Commands on streams: entries of fields and values under growing ids.
 //!
 //! A stream lies in memory as a list does. Each element is an id of 16 bytes, and then the entry's words in the form
 //! of [`Arguments`]. The first element is no entry but the *floor*: the last id, if its entry has been removed. So
-//! ids keep growing, and a stream stays, when it has no entries left.
+//! ids keep growing, and a stream stays, when it has no entries left. Between the floor and the entries lie the
+//! [`rows`] of its consumer groups.
 //!
 //! Elements that come from a file or a payload may be anything. Then answers are wrong, but nothing else is.
 
@@ -14,6 +15,11 @@ use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
+
+mod delivery;
+mod groups;
+mod reports;
+mod rows;
 
 /// Entries that an approximate trim removes at most, unless it is told otherwise. As in Redis.
 const TRIMMED_MAX: usize = 10_000;
@@ -65,7 +71,7 @@ fn parse_bound(word: &[u8], is_end: bool) -> Result<StreamId, Refusal> {
     let sequence = if is_end { u64::MAX } else { 0 };
     match word {
         b"-" => Ok(StreamId(0)),
-        b"+" => Ok(StreamId(u128::MAX)),
+        b"+" => Ok(StreamId::MAX),
         [b'(', id @ ..] if is_end => {
             let before = parse_id(id, sequence)?.0.checked_sub(1);
             before.map(StreamId).ok_or("ERR invalid end ID for the interval")
@@ -95,6 +101,18 @@ fn new_id(word: &[u8], millis: u64, last: StreamId) -> Result<StreamId, Refusal>
     if id < next? { Err(NOT_GREATER) } else { Ok(id) }
 }
 
+/// The first index of a range that is not before, or its end.
+fn first_not(
+    Range { mut start, mut end }: Range<usize>,
+    is_before: impl Fn(usize) -> bool,
+) -> usize {
+    while start < end {
+        let middle = start.midpoint(end);
+        if is_before(middle) { start = middle + 1 } else { end = middle }
+    }
+    start
+}
+
 impl<M: Memory> Run<'_, '_, M> {
     fn id_at(&self, index: usize) -> StreamId {
         entry(self.collection.elements.at_index(index, self.memory)).0
@@ -102,17 +120,26 @@ impl<M: Memory> Run<'_, '_, M> {
 
     /// The indexes of all entries.
     fn entries(&self) -> Range<usize> {
-        1..self.collection.count().max(1)
+        let (end, is_row) =
+            (self.collection.count().max(1), |index| self.id_at(index) == StreamId(0));
+        if end > 1 && is_row(1) { first_not(2..end, is_row)..end } else { 1..end }
     }
 
     /// The index of the first entry whose id is not before.
     fn first_entry_not(&self, is_before: impl Fn(StreamId) -> bool) -> usize {
-        let Range { mut start, mut end } = self.entries();
-        while start < end {
-            let middle = start.midpoint(end);
-            if is_before(self.id_at(middle)) { start = middle + 1 } else { end = middle }
-        }
-        start
+        first_not(self.entries(), |index| is_before(self.id_at(index)))
+    }
+
+    /// The index of the entry with this id.
+    fn find_entry(&self, id: StreamId) -> Option<usize> {
+        let index = self.first_entry_not(|other| other < id);
+        (index < self.collection.count() && self.id_at(index) == id).then_some(index)
+    }
+
+    /// Refuses to remove this many elements at once. Blocks are removed as a whole.
+    fn check_blocks(&self, elements: usize) -> Outcome {
+        let (blocks, count) = (self.collection.block_count(), self.collection.count());
+        self.context.check_count(elements * blocks / count.max(1))
     }
 
     /// The greatest id that the stream has had.
@@ -198,12 +225,11 @@ impl<M: Memory> Run<'_, '_, M> {
             None => 0,
             Some(Kept::Newest(kept)) => count.saturating_sub(kept),
             Some(Kept::From(first)) if added.is_some_and(|id| id < first) => count,
-            Some(Kept::From(first)) => self.first_entry_not(|id| id < first) - 1,
+            Some(Kept::From(first)) => self.first_entry_not(|id| id < first) - self.entries().start,
         };
         let most = if trim.is_approximate { trim.limit.unwrap_or(TRIMMED_MAX) } else { usize::MAX };
         let excess = excess.min(most);
-        // Blocks are removed as a whole.
-        self.context.check_count(excess * self.collection.block_count() / count.max(1))?;
+        self.check_blocks(excess)?;
         Ok(excess)
     }
 
@@ -221,7 +247,7 @@ impl<M: Memory> Run<'_, '_, M> {
             self.answer.null();
             return Ok(());
         }
-        let excess = self.excess(&trim, Some(id))?;
+        let (first, excess) = (self.entries().start, self.excess(&trim, Some(id))?);
         if is_new {
             self.insert_entry(0, StreamId(0), b"")?;
         }
@@ -231,7 +257,7 @@ impl<M: Memory> Run<'_, '_, M> {
             }
         })?;
         self.has_changed = true;
-        self.remove_entries(1..1 + excess)?;
+        self.remove_entries(first..first + excess)?;
         self.answer.bytes(id.to_string().as_bytes());
         Ok(())
     }
@@ -242,8 +268,8 @@ impl<M: Memory> Run<'_, '_, M> {
         if trim.kept.is_none() || trim.only_if_there || !self.arguments.0.is_empty() {
             return Err(SYNTAX);
         }
-        let excess = self.excess(&trim, None)?;
-        self.remove_entries(1..1 + excess)?;
+        let (first, excess) = (self.entries().start, self.excess(&trim, None)?);
+        self.remove_entries(first..first + excess)?;
         self.answer.integer(excess as i64);
         Ok(())
     }
@@ -257,8 +283,7 @@ impl<M: Memory> Run<'_, '_, M> {
         }
         let before = self.collection.count();
         for id in ids {
-            let index = self.first_entry_not(|other| other < id);
-            if self.entries().contains(&index) && self.id_at(index) == id {
+            if let Some(index) = self.find_entry(id) {
                 self.remove_entries(index..index + 1)?;
             }
         }

@@ -14,6 +14,7 @@ mod algebra;
 mod asker;
 mod copying;
 mod counting;
+mod group_read;
 mod lookups;
 mod members;
 mod moving;
@@ -55,7 +56,7 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     let has_patterns = call.patterns().next().is_some();
     let answer_times = match call.kind {
         LMove | RPopLPush => 1,
-        XRead | XAwait => 4,
+        XRead | XAwait | XReadGroup => 4,
         SInterCard | ZInterCard | PfCount => 0,
         _ if call.target().is_some() => 0,
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
@@ -87,6 +88,7 @@ fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
         LMove | RPopLPush => Box::new(moving::ListMove::new(call)?),
         SMove => Box::new(moving::SetMove::new(call)?),
         LMPop | ZMPop => Box::new(moving::FirstPop::new(call)?),
+        XReadGroup => Box::new(group_read::GroupRead::new(call)?),
         ZRangeStore => Box::new(ranges::RangeStore::new(call)?),
         Sort | SortRo => Box::new(sort::Sort::new(call)?),
         PfCount | PfMerge => Box::new(counting::Merge::new(call)),

@@ -42,7 +42,11 @@ impl StreamRead {
     }
 
     fn read(&mut self, arguments: Arguments<'_>) -> Result<(), &'static str> {
-        let StreamReading { count, streams, key_count, .. } = StreamReading::of(arguments)?;
+        let StreamReading { count, streams, key_count, group: None, skips_acks: false, .. } =
+            StreamReading::of(arguments)?
+        else {
+            return Err("ERR GROUP and NOACK are options of XREADGROUP");
+        };
         self.count = count.unwrap_or(if self.waits { AWAITED_MAX } else { i64::MAX as u64 });
         for (key, id) in streams.zip(streams.skip(key_count)) {
             let id = (id != b"$").then(|| StreamId::parse(id, 0).ok_or(INVALID_STREAM_ID));

@@ -179,7 +179,7 @@ impl Shard {
         if let (Some(rest), Some(head)) = (long.progress.rest.take(), &head) {
             return self.begin_reading(head, rest, now);
         }
-        if long.has_changed && has_elements {
+        if long.has_changed && has_elements || long.progress.is_silent {
             self.mute_request();
         }
         self.drain_inline(now);

@@ -63,7 +63,8 @@ impl<'b> Call<'b> {
                 true
             }
             ZRange | ZRangeByScore | ZRangeByLex => true,
-            XRange | XRevRange => true,
+            XRange | XRevRange | XReadGroup | XClaim | XAutoClaim | XPending => true,
+            XInfoStream | XInfoGroups | XInfoConsumers => true,
             GeoSearch | GeoRadius | GeoRadiusByMember => true,
             GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored => true,
             ZRevRange | ZRevRangeByScore | ZRevRangeByLex => true,
@@ -91,6 +92,9 @@ impl<'b> Call<'b> {
                     | LTrim
                     | XTrim
                     | XDel
+                    | XAck
+                    | XGroupDestroy
+                    | XGroupDelConsumer
                     | ZRemRangeByRank
                     | ZRemRangeByScore
                     | ZRemRangeByLex
@@ -135,9 +139,14 @@ impl Function {
             64..96 => ValueType::Hash,
             96..128 => ValueType::Set,
             128..192 => ValueType::SortedSet,
-            230..240 => ValueType::Stream,
+            230..256 => ValueType::Stream,
             _ => ValueType::String,
         }
+    }
+
+    /// Whether it is XGROUP or its like, whose first argument is the time.
+    pub const fn is_about_groups(self) -> bool {
+        matches!(self as u16, 238..=250)
     }
 
     /// Whether it is HEXPIRE or its like.
@@ -396,6 +405,32 @@ functions! {
     XLastId = 236, Read;
     /// Adds elements to a stream as they were saved.
     XLoad = 237, Write;
+    /// Gives a stream a consumer group.
+    XGroupCreate = 238, Write;
+    /// Sets the last id that a group has delivered.
+    XGroupSetId = 239, Write;
+    /// Removes a group.
+    XGroupDestroy = 240, Write;
+    /// Gives a group a consumer.
+    XGroupCreateConsumer = 241, Write;
+    /// Removes a consumer, and what is pending for it.
+    XGroupDelConsumer = 242, Write;
+    /// Delivers entries of one stream to a consumer.
+    XReadGroup = 243, Write;
+    /// Notes that entries are no longer pending.
+    XAck = 244, Write;
+    /// Hands certain pending entries to another consumer.
+    XClaim = 245, Write;
+    /// Hands those to it that have been pending for long.
+    XAutoClaim = 246, Write;
+    /// Describes what is pending for a group.
+    XPending = 247, Read;
+    /// Describes a stream.
+    XInfoStream = 248, Read;
+    /// Describes its groups.
+    XInfoGroups = 249, Read;
+    /// Describes the consumers of a group.
+    XInfoConsumers = 250, Read;
 }
 
 /// How the bits of several values are combined.
@@ -524,56 +559,4 @@ pub fn integer(text: &[u8]) -> Option<i64> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    proptest::proptest! {
-        #[test]
-        fn short_lengths_are_read_like_any(line in "[$]?[/0-9:]{0,3}\r?\n?x?") {
-            assert_eq!(bulk_length(line.as_bytes()), any_bulk_length(line.as_bytes()));
-        }
-
-        #[test]
-        fn a_text_is_a_number_if_that_is_how_the_number_is_written(text in proptest::collection::vec(proptest::sample::select(&b"-+00123456789999"[..]), 0..22)) {
-            let text = String::from_utf8(text).unwrap();
-            let number = text.parse::<i64>().ok().filter(|number| number.to_string() == text);
-            assert_eq!(integer(text.as_bytes()), number);
-        }
-    }
-
-    #[test]
-    fn whole_numbers_are_written_in_one_way_only() {
-        for (text, number) in [("0", 0), ("-1", -1), ("10", 10), ("-9223372036854775808", i64::MIN)]
-        {
-            assert_eq!(integer(text.as_bytes()), Some(number));
-        }
-        for bad in ["", "-", "+1", "01", "-0", " 1", "1 ", "1.0", "9223372036854775808", "0x1"] {
-            assert_eq!(integer(bad.as_bytes()), None, "{bad:?}");
-        }
-    }
-
-    #[test]
-    fn arguments_read_back_whatever_their_bytes_are() {
-        let mut list = Vec::new();
-        let arguments: [&[u8]; 4] = [b"", b"a", b"\r\n$1\r\n", &[0xff; 300]];
-        arguments.iter().for_each(|argument| Arguments::push(&mut list, argument));
-        assert_eq!(Arguments(&list).collect::<Vec<_>>(), arguments);
-    }
-
-    #[test]
-    fn malformed_arguments_end_the_list() {
-        for bad in ["", "$", "$1", "$\r\n", "$1\r\n", "$1\r\na\r", "$-1\r\n", "1\r\na\r\n"] {
-            assert_eq!(Arguments(bad.as_bytes()).next(), None, "{bad:?}");
-        }
-        let endless = b"$99999999999999999999\r\n";
-        assert_eq!(Arguments(endless).next(), None);
-    }
-
-    #[test]
-    fn codes_of_functions_name_them() {
-        for function in Function::ALL {
-            assert_eq!(Function::from_code(*function as u16), Some(*function));
-        }
-        assert_eq!(Function::from_code(0), None);
-    }
-}
+mod tests;

@@ -147,7 +147,19 @@ events! {
     Expired = "expired", 'x';
     /// Others needed its memory.
     Evicted = "evicted", 'e';
+    /// Its stream has a group more.
+    XGroupCreate = "xgroup-create", 't';
+    /// One of its groups reads on from another id.
+    XGroupSetId = "xgroup-setid", 't';
+    /// One of its groups was removed.
+    XGroupDestroy = "xgroup-destroy", 't';
+    /// One of its groups has a consumer more.
+    XGroupCreateConsumer = "xgroup-createconsumer", 't';
+    /// One of its consumers was removed.
+    XGroupDelConsumer = "xgroup-delconsumer", 't';
 }
+
+const _: () = assert!(KeyEvent::ALL.len() < 64, "a change has six bits for its event");
 
 impl KeyEvent {
     /// What a request is called if it has changed an item.
@@ -172,6 +184,12 @@ impl KeyEvent {
                 Function::XAdd => Self::XAdd,
                 Function::XTrim => Self::XTrim,
                 Function::XDel => Self::XDel,
+                Function::XGroupCreate => Self::XGroupCreate,
+                Function::XGroupSetId => Self::XGroupSetId,
+                Function::XGroupDestroy => Self::XGroupDestroy,
+                Function::XGroupDelConsumer => Self::XGroupDelConsumer,
+                // The others are silent unless they make one.
+                function if function.is_about_groups() => Self::XGroupCreateConsumer,
                 Function::LSet => Self::LSet,
                 Function::LInsert => Self::LInsert,
                 Function::LRem => Self::LRem,

@@ -10,6 +10,9 @@ pub const INVALID_STREAM_ID: &str = "ERR Invalid stream ID specified as stream c
 pub struct StreamId(pub u128);
 
 impl StreamId {
+    /// The last one that there can be.
+    pub const MAX: Self = Self(u128::MAX);
+
     /// The one with these halves.
     pub fn new(millis: u64, sequence: u64) -> Self {
         Self(u128::from(millis) << 64 | u128::from(sequence))

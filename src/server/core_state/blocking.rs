@@ -128,7 +128,7 @@ impl Taking {
         match self {
             Self::Function(function) => function.value_type(),
             Self::Program(ProgramKind::ZMPop, ..) => ValueType::SortedSet,
-            Self::Program(ProgramKind::XAwait, ..) => ValueType::Stream,
+            Self::Program(ProgramKind::XAwait | ProgramKind::XReadGroup, ..) => ValueType::Stream,
             Self::Program(..) => ValueType::List,
         }
     }

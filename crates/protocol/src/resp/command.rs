@@ -137,6 +137,8 @@ impl RespCommand {
                 | Self::PubSub
                 | Self::Script
                 | Self::SlowLog
+                | Self::XGroup
+                | Self::XInfo
         )
     }
 
@@ -155,7 +157,7 @@ impl RespCommand {
     /// Whether a null in its answer stands for a list, which version 2 tells from a string.
     pub(crate) fn lacks_a_list(self) -> bool {
         use RespCommand::*;
-        matches!(self, LMPop | ZMPop | BLMPop | BZMPop | XRead | XRange | XRevRange)
+        matches!(self, LMPop | ZMPop | BLMPop | BZMPop | XRead | XReadGroup | XRange | XRevRange)
     }
 
     /// Whether it is one of another command.
@@ -669,8 +671,42 @@ commands! {
     XRevRange b"XREVRANGE" -4 "KEY END START [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRevRange;
     /// Returns the entries of streams behind an id each, and may wait for some.
     XRead b"XREAD" -4 "[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...", Read, STREAMS, All, slow(READ_STREAM).and(Categories::BLOCKING);
+    /// Delivers entries of streams to a consumer of a group, and may wait for some.
+    XReadGroup b"XREADGROUP" -7 "GROUP GROUP CONSUMER [COUNT NUMBER] [BLOCK MILLISECONDS] [NOACK] STREAMS KEY... ID...", Write, STREAMS, All, slow(WRITE_STREAM).and(Categories::BLOCKING);
+    /// Notes that entries are no longer pending for a group.
+    XAck b"XACK" -4 "KEY GROUP ID...", Write, Keys::FIRST, Each, WRITE_STREAM;
+    /// Hands pending entries to another consumer.
+    XClaim b"XCLAIM" -6 "KEY GROUP CONSUMER MILLISECONDS ID... [IDLE MILLISECONDS] [TIME MILLISECOND] [RETRYCOUNT NUMBER] [FORCE] [JUSTID] [LASTID ID]", Write, Keys::FIRST, Each, WRITE_STREAM;
+    /// Hands entries that have been pending for long to another consumer.
+    XAutoClaim b"XAUTOCLAIM" -6 "KEY GROUP CONSUMER MILLISECONDS START [COUNT NUMBER] [JUSTID]", Write, Keys::FIRST, Each, WRITE_STREAM;
+    /// Describes the entries that are pending for a group.
+    XPending b"XPENDING" -3 "KEY GROUP [[IDLE MILLISECONDS] START END COUNT [CONSUMER]]", Read, Keys::FIRST, Each, slow(READ_STREAM);
+    /// Makes and removes consumer groups and their consumers.
+    XGroup b"XGROUP" -2 "", None, Keys::NONE, Each, ABOVE;
+    /// Describes streams and their groups.
+    XInfo b"XINFO" -2 "", None, Keys::NONE, Each, ABOVE;
     subcommands
 
+    /// Gives a stream a consumer group.
+    XGroupCreate "XGROUP|CREATE" -5 "KEY GROUP ID|$ [MKSTREAM] [ENTRIESREAD NUMBER]", Write, Keys::SECOND, slow(WRITE_STREAM);
+    /// Sets the last id that a group has delivered.
+    XGroupSetId "XGROUP|SETID" -5 "KEY GROUP ID|$ [ENTRIESREAD NUMBER]", Write, Keys::SECOND, slow(WRITE_STREAM);
+    /// Removes a group.
+    XGroupDestroy "XGROUP|DESTROY" 4 "KEY GROUP", Write, Keys::SECOND, slow(WRITE_STREAM);
+    /// Gives a group a consumer.
+    XGroupCreateConsumer "XGROUP|CREATECONSUMER" 5 "KEY GROUP CONSUMER", Write, Keys::SECOND, slow(WRITE_STREAM);
+    /// Removes a consumer, and returns how many entries were pending for it.
+    XGroupDelConsumer "XGROUP|DELCONSUMER" 5 "KEY GROUP CONSUMER", Write, Keys::SECOND, slow(WRITE_STREAM);
+    /// Describes these subcommands.
+    XGroupHelp "XGROUP|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM);
+    /// Describes a stream.
+    XInfoStream "XINFO|STREAM" -3 "KEY [FULL [COUNT NUMBER]]", Read, Keys::SECOND, slow(READ_STREAM);
+    /// Describes the groups of a stream.
+    XInfoGroups "XINFO|GROUPS" 3 "KEY", Read, Keys::SECOND, slow(READ_STREAM);
+    /// Describes the consumers of a group.
+    XInfoConsumers "XINFO|CONSUMERS" 4 "KEY GROUP", Read, Keys::SECOND, slow(READ_STREAM);
+    /// Describes these subcommands.
+    XInfoHelp "XINFO|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM);
     /// Returns the encoding of a value.
     ObjectEncoding "OBJECT|ENCODING" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Returns how often a value was used.

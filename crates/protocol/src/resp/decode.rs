@@ -510,7 +510,7 @@ impl RespDecoder {
         call.key_bytes = key.len();
         let operation = match call.command.spec().function {
             Some(function) => Operation::Call(Call::new(function, call.arguments)),
-            None if call.command == RespCommand::XAdd => call.add_entry(),
+            None if spec.categories.contain(Categories::STREAM) => call.on_stream(),
             None if spec.categories.contain(Categories::KEYSPACE) => call.on_key()?,
             None => call.on_string()?,
         };

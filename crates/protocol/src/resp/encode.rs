@@ -204,10 +204,10 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
         return out.bytes(data.0);
     }
     let mut rest = *data;
-    if form.command == RespCommand::XRead
+    if matches!(form.command, RespCommand::XRead | RespCommand::XReadGroup)
         && let Some(DataItem::Map(streams)) = { rest }.next()
     {
-        return encode_streams(streams, rest, out);
+        return encode_streams(form, streams, rest, out);
     }
     // Pairs in a list are lists of two there, and here two elements each.
     let has_pairs =
@@ -260,7 +260,7 @@ fn encode_items(form: RespForm, mut rest: Data<'_>, has_pairs: bool, out: &mut i
 }
 
 /// Writes the map of XREAD in version 2, where each key and its entries are a list of two.
-fn encode_streams(streams: usize, mut rest: Data<'_>, out: &mut impl Output) {
+fn encode_streams(form: RespForm, streams: usize, mut rest: Data<'_>, out: &mut impl Output) {
     rest.next();
     number(b"*", streams as i64, out);
     for _ in 0..streams {
@@ -269,7 +269,7 @@ fn encode_streams(streams: usize, mut rest: Data<'_>, out: &mut impl Output) {
             left = left - 1 + if let Some(DataItem::List(count)) = rest.next() { count } else { 0 };
         }
         out.bytes(b"*2\r\n");
-        out.bytes(&before[..before.len() - rest.0.len()]);
+        encode_items(form, Data(&before[..before.len() - rest.0.len()]), false, out);
     }
 }
 

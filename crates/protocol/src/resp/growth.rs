@@ -16,7 +16,8 @@ impl RespCommand {
                 false
             }
             ZPopMin | ZPopMax | ZMPop | BZPopMin | BZPopMax | BZMPop => false,
-            XDel | XTrim => false,
+            XDel | XTrim | XReadGroup | XAck | XClaim | XAutoClaim => false,
+            XGroupSetId | XGroupDestroy | XGroupDelConsumer => false,
             _ => self.spec().command.access_max > Access::Read && !self.runs_script(),
         }
     }

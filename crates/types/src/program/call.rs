@@ -105,6 +105,7 @@ kinds! {
     GeoRadiusByMember = 27, "georadiusbymember", One, Optional;
     XRead = 40, "xread", Streams, None;
     XAwait = 41, "xread", Streams, None;
+    XReadGroup = 42, "xreadgroup", Streams, None;
     Restore = 60, "restore", None, First;
 }
 
@@ -117,9 +118,17 @@ impl ProgramKind {
         self as u8
     }
 
-    /// Whether it takes elements out of its sources.
+    /// Whether it takes elements out of its sources, or from the other consumers of a group.
     pub const fn takes(self) -> bool {
-        matches!(self, Self::LMove | Self::RPopLPush | Self::SMove | Self::LMPop | Self::ZMPop)
+        matches!(
+            self,
+            Self::LMove
+                | Self::RPopLPush
+                | Self::SMove
+                | Self::LMPop
+                | Self::ZMPop
+                | Self::XReadGroup
+        )
     }
 }
 

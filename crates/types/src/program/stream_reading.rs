@@ -1,10 +1,14 @@
-//! The arguments of XREAD, whose keys stand behind its options.
+//! The arguments of XREAD and XREADGROUP, whose keys stand behind their options.
 
 use crate::call::{Arguments, integer};
 
-/// `[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...`
+/// `[GROUP GROUP CONSUMER] [COUNT NUMBER] [BLOCK MILLISECONDS] [NOACK] STREAMS KEY... ID...`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamReading<'b> {
+    /// The group and its consumer.
+    pub group: Option<(&'b [u8], &'b [u8])>,
+    /// What that gets is not pending.
+    pub skips_acks: bool,
     /// Most entries of each stream.
     pub count: Option<u64>,
     /// How long to wait for any; 0 is forever.
@@ -28,6 +32,12 @@ impl<'b> StreamReading<'b> {
             let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
             if is(b"STREAMS") {
                 break;
+            } else if is(b"GROUP") {
+                reading.group = Some(arguments.next().zip(arguments.next()).ok_or(SYNTAX)?);
+                continue;
+            } else if is(b"NOACK") {
+                reading.skips_acks = true;
+                continue;
             }
             let number = integer(arguments.next().ok_or(SYNTAX)?);
             if is(b"COUNT") {

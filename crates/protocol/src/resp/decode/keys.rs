@@ -38,8 +38,24 @@ impl<'b> Invocation<'b, '_> {
         Operation::Call(Call::new(Function::Object, self.list(&[what])))
     }
 
-    /// `XADD key ...`: the time goes with it, from which ids are made.
-    pub(super) fn add_entry(&self) -> Operation<'b> {
+    /// XADD, or a command about consumer groups. The time goes with it, so that it can be repeated elsewhere.
+    pub(super) fn on_stream(&self) -> Operation<'b> {
+        let function = match self.command {
+            RespCommand::XAdd => Function::XAdd,
+            RespCommand::XAck => Function::XAck,
+            RespCommand::XClaim => Function::XClaim,
+            RespCommand::XAutoClaim => Function::XAutoClaim,
+            RespCommand::XPending => Function::XPending,
+            RespCommand::XGroupCreate => Function::XGroupCreate,
+            RespCommand::XGroupSetId => Function::XGroupSetId,
+            RespCommand::XGroupDestroy => Function::XGroupDestroy,
+            RespCommand::XGroupCreateConsumer => Function::XGroupCreateConsumer,
+            RespCommand::XGroupDelConsumer => Function::XGroupDelConsumer,
+            RespCommand::XInfoStream => Function::XInfoStream,
+            RespCommand::XInfoGroups => Function::XInfoGroups,
+            RespCommand::XInfoConsumers => Function::XInfoConsumers,
+            other => unreachable!("{other:?} needs no time"),
+        };
         let mut digits = itoa::Buffer::new();
         let time = self.list(&[digits.format(self.context.now.as_millis()).as_bytes()]).0;
         let all =
@@ -47,7 +63,7 @@ impl<'b> Invocation<'b, '_> {
         let (head, rest) = all.split_at_mut(time.len());
         head.copy_from_slice(time);
         rest.copy_from_slice(self.arguments.0);
-        Operation::Call(Call::new(Function::XAdd, Arguments(all)))
+        Operation::Call(Call::new(function, Arguments(all)))
     }
 
     /// `EXPIRE key time [NX|XX|GT|LT]` and its like

@@ -58,7 +58,9 @@ impl<'b> Invocation<'b, '_> {
             ModuleList => self.data(|answer| answer.list(0)),
             AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
             | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp | ScriptHelp
-            | FunctionHelp => self.data(|answer| introspection::help(self.command, answer)),
+            | FunctionHelp | XGroupHelp | XInfoHelp => {
+                self.data(|answer| introspection::help(self.command, answer))
+            }
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
             SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),

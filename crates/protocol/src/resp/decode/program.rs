@@ -31,7 +31,7 @@ impl RespCommand {
             return is_collection.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
         }
         let kind = same_names!(self,
-            XRead LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
+            XRead XReadGroup LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
             SInterCard ZInter ZUnion ZDiff ZInterStore ZUnionStore ZDiffStore ZInterCard ZRangeStore
             Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
         )?;

@@ -78,7 +78,7 @@ impl RespCommand {
             }
             ClientGetRedir | ClientTrackingInfo | ClientUnblock | ClientNoEvict => true,
             Wait | BgSave | BgRewriteAof | LastSave => true,
-            AclHelp | ClientHelp | ObjectHelp => true,
+            AclHelp | ClientHelp | ObjectHelp | XGroupHelp | XInfoHelp => true,
             AclWhoAmI | AclCat | AclUsers | AclList | AclLog => true,
             // In version 2 a subscriber may not give the commands that follow.
             _ if self.subscribes_to().is_some() => version3,

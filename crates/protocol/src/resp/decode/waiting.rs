@@ -73,7 +73,7 @@ impl<'b> Invocation<'b, '_> {
             RespCommand::BZPopMin => Function::ZPopMin,
             RespCommand::BZPopMax => Function::ZPopMax,
             _ => {
-                let call = ProgramCall { kind: ProgramKind::XRead, arguments: all };
+                let call = self.command.program(all).expect("it reads streams");
                 let millis = StreamReading::of(all)?.millis;
                 return millis.map_or_else(|| self.run(call), |millis| waiting(call, millis));
             }

@@ -1,0 +1,221 @@
+//! XREADGROUP, XCLAIM and XAUTOCLAIM: entries are handed to a consumer, and are pending until it acknowledges them.
+//!
+//! Each finds its entries, answers with them, and changes something only if the client has room for that answer. If
+//! memory runs out then, entries may be pending that nobody has got, but none is passed over.
+
+use super::rows::{Kind, Pending};
+use super::{answer_entry, parse_bound, parse_id};
+use crate::memory::Memory;
+use crate::run::{Outcome, Refusal, Run, SYNTAX};
+use ringlane_types::call::integer;
+use ringlane_types::stream_id::StreamId;
+
+/// Entries that one command hands out, and the bytes from which on they are fewer: it is not done in slices.
+const HANDED_MAX: usize = 64;
+const HANDED_BYTES: usize = 48 << 10;
+/// Entries that one command considers for that.
+const CONSIDERED_MAX: usize = 128;
+
+/// Entries on their way to a consumer.
+#[derive(Default)]
+struct Handover<'b> {
+    group: &'b [u8],
+    consumer: &'b [u8],
+    millis: i64,
+    /// When they count as delivered.
+    delivered: i64,
+    only_ids: bool,
+    /// Those that it gets, with how often they will have been delivered; `None` if nothing is noted of one.
+    entries: Vec<(StreamId, Option<i64>)>,
+    /// Those that were pending, and have been removed from the stream.
+    vanished: Vec<StreamId>,
+    last_delivered: Option<StreamId>,
+}
+
+impl<'b, M: Memory> Run<'_, 'b, M> {
+    /// `GROUP CONSUMER`, and the last id that the group has delivered.
+    fn begin_handover(&mut self, millis: i64) -> Result<(Handover<'b>, StreamId), Refusal> {
+        let ((group, last), consumer) = (self.group()?, self.name()?);
+        Ok((Handover { group, consumer, millis, delivered: millis, ..Handover::default() }, last))
+    }
+
+    fn has_enough(&self, handover: &Handover<'_>, most: usize) -> bool {
+        handover.entries.len() >= most.min(HANDED_MAX) || self.answer.0.len() >= HANDED_BYTES
+    }
+
+    fn show_entry(&mut self, index: usize) {
+        answer_entry(&mut self.answer, self.collection.elements.at_index(index, self.memory));
+    }
+
+    /// Notes what has been answered. Clients hear only of a new consumer.
+    fn hand_over(&mut self, handover: &Handover<'_>) -> Outcome {
+        let Handover { group, consumer, millis, delivered, .. } = *handover;
+        if !self.may_remove_answered() {
+            return Ok(());
+        }
+        let is_new = self.note_consumer((group, consumer), millis, !handover.entries.is_empty())?;
+        handover.vanished.iter().for_each(|id| _ = self.remove_pending(group, *id));
+        let mut noted = handover.entries.iter().filter_map(|(id, count)| Some((*id, (*count)?)));
+        let outcome = noted
+            .try_for_each(|(id, deliveries)| {
+                self.put_pending(
+                    group,
+                    id,
+                    &Pending { consumer: consumer.to_vec(), delivered, deliveries },
+                )
+            })
+            .and_then(|()| {
+                handover.last_delivered.map_or(Ok(()), |id| self.set_last_delivered(group, id))
+            });
+        self.progress.is_silent = self.has_changed && !is_new;
+        outcome
+    }
+
+    /// XREADGROUP on one stream: `GROUP CONSUMER COUNT >|ID [NOACK]`. With a count of 0 it only looks for the group.
+    pub(super) fn deliver(&mut self, millis: i64) -> Outcome {
+        let (mut handover, last) = self.begin_handover(millis)?;
+        let (most, word) = (self.integer()?.max(0) as usize, self.argument()?);
+        let behind = (word != b">").then(|| parse_id(word, 0)).transpose()?;
+        if most == 0 {
+            self.answer.list(0);
+            return Ok(());
+        }
+        if let Some(behind) = behind {
+            self.find_history(&mut handover, behind, most);
+        } else {
+            let deliveries = self.arguments.0.is_empty().then_some(1);
+            for index in self.first_entry_not(|id| id <= last)..self.collection.count() {
+                self.show_entry(index);
+                handover.entries.push((self.id_at(index), deliveries));
+                if self.has_enough(&handover, most) {
+                    break;
+                }
+            }
+            handover.last_delivered = handover.entries.last().map(|(id, _)| *id);
+        }
+        self.answer_before(|answer| answer.list(handover.entries.len()));
+        self.hand_over(&handover)
+    }
+
+    /// Answers with what is pending for the consumer behind an id.
+    fn find_history(&mut self, handover: &mut Handover<'_>, behind: StreamId, most: usize) {
+        let Some(first) = behind.next() else { return };
+        let owned = Kind::Owned.of(handover.group).named(handover.consumer).at(first);
+        for row in self.rows_until(owned, StreamId::MAX) {
+            let id = self.row_at(row).0.id;
+            let found = self.find_entry(id);
+            if let Some(index) = found {
+                self.show_entry(index);
+            } else {
+                self.answer.list(2);
+                self.answer.bytes(id.to_string().as_bytes());
+                self.answer.null();
+            }
+            let pending = found.and_then(|_| self.pending(handover.group, id));
+            handover.entries.push((id, pending.map(|it| it.deliveries.saturating_add(1))));
+            if self.has_enough(handover, most) {
+                break;
+            }
+        }
+    }
+
+    /// Takes an entry over if it has been pending for `idle_min`, or with `is_forced` if it is not pending.
+    fn consider(
+        &mut self,
+        handover: &mut Handover<'_>,
+        id: StreamId,
+        (idle_min, is_forced): (i64, bool),
+    ) {
+        let pending = self.pending(handover.group, id);
+        let Some(index) = self.find_entry(id) else {
+            return handover.vanished.extend(pending.map(|_| id));
+        };
+        let deliveries = match pending {
+            Some(it) if handover.millis.saturating_sub(it.delivered).max(0) >= idle_min => {
+                it.deliveries
+            }
+            None if is_forced => 1,
+            _ => return,
+        };
+        if handover.only_ids {
+            self.answer.bytes(id.to_string().as_bytes());
+        } else {
+            self.show_entry(index);
+        }
+        handover.entries.push((id, Some(deliveries.saturating_add((!handover.only_ids).into()))));
+    }
+
+    /// XCLAIM.
+    pub(super) fn claim(&mut self, millis: i64) -> Outcome {
+        let (mut handover, last) = self.begin_handover(millis)?;
+        let idle_min =
+            integer(self.argument()?).ok_or("ERR Invalid min-idle-time argument for XCLAIM")?;
+        let ids = self.arguments.map_while(|word| StreamId::parse(word, 0));
+        let ids: Vec<StreamId> = ids.take(CONSIDERED_MAX + 1).collect();
+        if ids.len() > CONSIDERED_MAX {
+            return Err("ERR 'xclaim' takes at most 128 ids");
+        }
+        ids.iter().for_each(|_| _ = self.arguments.next());
+        let (mut is_forced, mut deliveries) = (false, None);
+        while let Some(option) = self.option() {
+            match &option[..] {
+                b"FORCE" => is_forced = true,
+                b"JUSTID" => handover.only_ids = true,
+                b"IDLE" => handover.delivered = millis.saturating_sub(self.integer()?),
+                b"TIME" => handover.delivered = self.integer()?,
+                b"RETRYCOUNT" => deliveries = Some(self.integer()?).filter(|count| *count >= 0),
+                b"LASTID" => {
+                    handover.last_delivered =
+                        Some(parse_id(self.argument()?, 0)?).filter(|id| *id > last);
+                }
+                _ => return Err("ERR Unrecognized XCLAIM option"),
+            }
+        }
+        if !(0..=millis).contains(&handover.delivered) {
+            handover.delivered = millis;
+        }
+        for id in ids {
+            if !self.has_enough(&handover, HANDED_MAX) {
+                self.consider(&mut handover, id, (idle_min, is_forced));
+            }
+        }
+        handover.entries.iter_mut().for_each(|(_, count)| *count = deliveries.or(*count));
+        self.answer_before(|answer| answer.list(handover.entries.len()));
+        self.hand_over(&handover)
+    }
+
+    /// XAUTOCLAIM.
+    pub(super) fn claim_idle(&mut self, millis: i64) -> Outcome {
+        let (mut handover, _) = self.begin_handover(millis)?;
+        let idle_min =
+            integer(self.argument()?).ok_or("ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
+        let (first, mut most) = (parse_bound(self.argument()?, false)?, HANDED_MAX);
+        while let Some(option) = self.option() {
+            match &option[..] {
+                b"JUSTID" => handover.only_ids = true,
+                b"COUNT" => {
+                    let count = self.integer().ok().filter(|count| *count > 0);
+                    most = HANDED_MAX.min(count.ok_or("ERR COUNT must be > 0")? as usize);
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        let mut rows = self.rows_until(Kind::Pending.of(handover.group).at(first), StreamId::MAX);
+        for row in rows.by_ref().take(CONSIDERED_MAX.min(10 * most)) {
+            let id = self.row_at(row).0.id;
+            self.consider(&mut handover, id, (idle_min, false));
+            if self.has_enough(&handover, most - handover.vanished.len()) {
+                break;
+            }
+        }
+        let next = rows.next().map_or(StreamId(0), |row| self.row_at(row).0.id);
+        self.answer_before(|answer| {
+            answer.list(3);
+            answer.bytes(next.to_string().as_bytes());
+            answer.list(handover.entries.len());
+        });
+        self.answer.list(handover.vanished.len());
+        handover.vanished.iter().for_each(|id| self.answer.bytes(id.to_string().as_bytes()));
+        self.hand_over(&handover)
+    }
+}

@@ -1,0 +1,212 @@
+//! What a stream knows of its consumer groups, as sorted *rows* between its floor and its entries.
+//!
+//! A row is an element with the id 0, which no entry has. So groups are saved, copied, logged and replicated with
+//! their stream, and nothing else knows of them. Its words are a [`RowKey`] and values:
+//!
+//! | kind | name | id | values |
+//! | --- | --- | --- | --- |
+//! | [`Consumer`](Kind::Consumer) | consumer | | when it was made or last got an entry; the latter, or -1 |
+//! | [`Group`](Kind::Group) | | | the last id that was delivered |
+//! | [`Owned`](Kind::Owned) | consumer | entry | |
+//! | [`Pending`](Kind::Pending) | | entry | consumer, when it was last delivered, how often |
+
+use std::ops::Range;
+
+use super::entry;
+use crate::memory::Memory;
+use crate::progress::PAUSED;
+use crate::run::{Outcome, Refusal, Run};
+use ringlane_types::call::{Arguments, integer};
+use ringlane_types::data::DataWriter;
+use ringlane_types::stream_id::StreamId;
+
+/// For how many elements of a slice it counts to deal with a few rows, each of which is searched for.
+pub(super) const ROW_ELEMENTS: usize = 4;
+
+/// What a row is about.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    Consumer,
+    Group,
+    Owned,
+    Pending,
+}
+
+/// By which rows are sorted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RowKey<'k> {
+    pub(super) group: &'k [u8],
+    kind: u8,
+    pub(super) name: &'k [u8],
+    pub(super) id: StreamId,
+}
+
+impl Kind {
+    /// The key of the first row of this kind that a group could have.
+    pub(super) fn of(self, group: &[u8]) -> RowKey<'_> {
+        RowKey { group, kind: self as u8, ..RowKey::default() }
+    }
+}
+
+impl<'k> RowKey<'k> {
+    pub(super) fn named(self, name: &'k [u8]) -> Self {
+        Self { name, ..self }
+    }
+
+    pub(super) fn at(self, id: StreamId) -> Self {
+        Self { id, ..self }
+    }
+}
+
+/// An entry that was delivered and is not acknowledged.
+#[derive(Default)]
+pub(super) struct Pending {
+    pub(super) consumer: Vec<u8>,
+    pub(super) delivered: i64,
+    pub(super) deliveries: i64,
+}
+
+pub(super) fn id_of(word: Option<&[u8]>) -> StreamId {
+    StreamId(word.and_then(|word| word.try_into().ok()).map_or(0, u128::from_be_bytes))
+}
+
+pub(super) fn number_of(word: Option<&[u8]>) -> i64 {
+    word.and_then(integer).unwrap_or(0)
+}
+
+impl<M: Memory> Run<'_, '_, M> {
+    /// The key and values of an element, unless it is an entry.
+    fn row(&self, index: usize) -> Option<(RowKey<'_>, Arguments<'_>)> {
+        let (id, mut words) = entry(self.collection.elements.at_index(index, self.memory));
+        (id == StreamId(0)).then_some(())?;
+        let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
+        Some((RowKey { group, kind, name, id: id_of(words.next()) }, words))
+    }
+
+    pub(super) fn row_at(&self, index: usize) -> (RowKey<'_>, Arguments<'_>) {
+        self.row(index).unwrap_or_default()
+    }
+
+    fn first_row_not(&self, is_before: impl Fn(RowKey<'_>) -> bool) -> usize {
+        let all = 1..self.collection.count().max(1);
+        super::first_not(all, |index| self.row(index).is_some_and(|(key, _)| is_before(key)))
+    }
+
+    /// The rows from `first` on of which `holds`.
+    fn rows_from(&self, first: RowKey<'_>, holds: impl Fn(RowKey<'_>) -> bool) -> Range<usize> {
+        let start = self.first_row_not(|key| key < first);
+        start..self.first_row_not(|key| key < first || holds(key)).max(start)
+    }
+
+    pub(super) fn rows_of_group(&self, group: &[u8]) -> Range<usize> {
+        self.rows_from(RowKey { group, ..RowKey::default() }, |key| key.group == group)
+    }
+
+    pub(super) fn rows_of_kind(&self, kind: Kind, group: &[u8]) -> Range<usize> {
+        self.rows_from(kind.of(group), |key| key.group == group && key.kind == kind as u8)
+    }
+
+    /// The rows from `first` on that differ from it only in their ids, up to `last`.
+    pub(super) fn rows_until(&self, first: RowKey<'_>, last: StreamId) -> Range<usize> {
+        self.rows_from(first, |key| key <= first.at(last))
+    }
+
+    /// Where a row is, or else where it belongs.
+    fn find_row(&self, key: RowKey<'_>) -> Result<usize, usize> {
+        let index = self.first_row_not(|other| other < key);
+        let is_there =
+            index < self.collection.count() && self.row(index).is_some_and(|it| it.0 == key);
+        if is_there { Ok(index) } else { Err(index) }
+    }
+
+    pub(super) fn values(&self, key: RowKey<'_>) -> Option<Arguments<'_>> {
+        Some(self.row_at(self.find_row(key).ok()?).1)
+    }
+
+    /// Stores a row. Without memory the old one stays.
+    pub(super) fn put_row(&mut self, key: RowKey<'_>, values: &[&[u8]]) -> Outcome {
+        let mut words = Vec::new();
+        for word in [key.group, &[key.kind], key.name, &key.id.0.to_be_bytes()].iter().chain(values)
+        {
+            Arguments::push(&mut words, word);
+        }
+        let found = self.find_row(key);
+        self.insert_entry(found.unwrap_or_else(|index| index), StreamId(0), &words)?;
+        if let Ok(index) = found {
+            self.collection.elements.remove_range(index + 1, 1, self.memory);
+        }
+        self.has_changed = true;
+        Ok(())
+    }
+
+    pub(super) fn remove_rows(&mut self, range: Range<usize>) {
+        self.collection.elements.remove_range(range.start, range.len(), self.memory);
+        self.has_changed |= !range.is_empty();
+    }
+
+    pub(super) fn remove_row(&mut self, key: RowKey<'_>) {
+        self.find_row(key).into_iter().for_each(|index| self.remove_rows(index..index + 1));
+    }
+
+    pub(super) fn pending(&self, group: &[u8], id: StreamId) -> Option<Pending> {
+        let mut values = self.values(Kind::Pending.of(group).at(id))?;
+        let consumer = values.next()?.to_vec();
+        Some(Pending {
+            consumer,
+            delivered: number_of(values.next()),
+            deliveries: number_of(values.next()),
+        })
+    }
+
+    /// Notes that an entry is pending, for whomever it was before. Without memory nothing changes.
+    pub(super) fn put_pending(&mut self, group: &[u8], id: StreamId, new: &Pending) -> Outcome {
+        let owned = Kind::Owned.of(group).at(id);
+        let before = self.pending(group, id).map(|old| old.consumer);
+        let moves = before.as_ref() != Some(&new.consumer);
+        if moves {
+            self.put_row(owned.named(&new.consumer), &[])?;
+        }
+        let [delivered, deliveries] = [new.delivered, new.deliveries].map(|it| it.to_string());
+        let values = [&new.consumer[..], delivered.as_bytes(), deliveries.as_bytes()];
+        let outcome = self.put_row(Kind::Pending.of(group).at(id), &values);
+        let loser = if outcome.is_ok() { before.as_ref() } else { Some(&new.consumer) };
+        if let Some(loser) = loser.filter(|_| moves) {
+            self.remove_row(owned.named(loser));
+        }
+        outcome
+    }
+
+    /// False if the entry was not pending.
+    pub(super) fn remove_pending(&mut self, group: &[u8], id: StreamId) -> bool {
+        let Some(old) = self.pending(group, id) else { return false };
+        self.remove_row(Kind::Pending.of(group).at(id));
+        self.remove_row(Kind::Owned.of(group).named(&old.consumer).at(id));
+        true
+    }
+
+    /// Reads rows in slices. `visit` answers for one, tallies it, and says which is next. Nothing may have been
+    /// answered before. Returns the tally.
+    pub(super) fn walk_rows(
+        &mut self,
+        range: Range<usize>,
+        mut visit: impl FnMut(&mut Self, usize) -> usize,
+    ) -> Result<usize, Refusal> {
+        let mut index = range.start.max(self.progress.position);
+        while index < range.end && self.answer_fits() {
+            if self.time_left == 0 {
+                self.progress.position = index;
+                return Err(PAUSED);
+            }
+            index = visit(self, index).max(index + 1);
+            self.spend(ROW_ELEMENTS, 0);
+        }
+        Ok(self.progress.tally)
+    }
+
+    /// Puts something before what has been answered.
+    pub(super) fn answer_before(&mut self, write: impl FnOnce(&mut DataWriter<'_>)) {
+        let mut head = Vec::new();
+        write(&mut DataWriter(&mut head));
+        self.answer.0.splice(..0, head);
+    }
+}

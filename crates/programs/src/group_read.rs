@@ -1,0 +1,103 @@
+//! XREADGROUP: what several streams have for a consumer of a group.
+
+use crate::asker::{Asker, MALFORMED, Reply, Step, Stop, Work};
+use ringlane_types::call::Function;
+use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::program::{ProgramCall, StreamReading, Told};
+use ringlane_types::request::Allowance;
+
+/// Bytes of an answer from which on further streams are left for the next command.
+const ANSWER_BYTES: usize = 128 << 10;
+
+/// XREADGROUP at work.
+#[derive(Debug, Default)]
+pub(crate) struct GroupRead {
+    group: Vec<u8>,
+    consumer: Vec<u8>,
+    count: usize,
+    skips_acks: bool,
+    /// Each key with `>`, or the id behind which its pending entries are read again.
+    streams: Vec<(Vec<u8>, Vec<u8>)>,
+    /// How many streams are known to have the group, and how many have been read.
+    checked: usize,
+    read: usize,
+    /// How many are in the answer, and their keys with their entries.
+    found: usize,
+    answer: Vec<u8>,
+}
+
+impl GroupRead {
+    pub(crate) fn new(call: ProgramCall<'_>) -> Step<Self> {
+        let StreamReading { group, count, skips_acks, streams, key_count, .. } =
+            StreamReading::of(call.arguments).map_err(Stop::refused)?;
+        let (group, consumer) =
+            group.ok_or(Stop::refused("ERR Missing GROUP option for XREADGROUP"))?;
+        let streams =
+            streams.zip(streams.skip(key_count)).map(|(key, id)| (key.to_vec(), id.to_vec()));
+        Ok(Self {
+            group: group.to_vec(),
+            consumer: consumer.to_vec(),
+            count: count.unwrap_or(u32::MAX.into()) as usize,
+            skips_acks,
+            streams: streams.collect(),
+            // Nothing has been delivered yet when the first one is refused.
+            checked: 1,
+            ..Self::default()
+        })
+    }
+
+    fn ask(&self, asker: &mut Asker, stream: usize, count: usize) -> Step<Vec<u8>> {
+        let ((key, id), millis) = (&self.streams[stream], asker.context.now.as_millis());
+        // Once entries are delivered it cannot begin anew with more room.
+        let allowance = if self.found == 0 { asker.allowance() } else { Allowance::FULL };
+        let reply =
+            asker.call_within(key, (Function::XReadGroup, allowance), Told::AsUsual, |words| {
+                words
+                    .number(millis as usize)
+                    .push(&self.group)
+                    .push(&self.consumer)
+                    .number(count)
+                    .push(id);
+                if self.skips_acks {
+                    words.push("NOACK");
+                }
+            });
+        reply.and_then(Reply::data)
+    }
+}
+
+impl Work for GroupRead {
+    fn step(&mut self, asker: &mut Asker) -> Step {
+        if self.checked < self.streams.len() {
+            self.ask(asker, self.checked, 0)?;
+            self.checked += 1;
+            return Ok(());
+        }
+        if self.read == self.streams.len() || self.answer.len() >= ANSWER_BYTES {
+            return Err(Stop::answer(|answer| {
+                if self.found == 0 {
+                    answer.null()
+                } else {
+                    answer.map(self.found)
+                }
+                answer.0.extend_from_slice(&self.answer);
+            }));
+        }
+        let entries = match self.ask(asker, self.read, self.count) {
+            // What earlier streams have delivered must reach the client.
+            Err(Stop::Failed(_)) if self.found > 0 => {
+                self.read = self.streams.len();
+                return Ok(());
+            }
+            other => other?,
+        };
+        let (key, id) = &self.streams[self.read];
+        self.read += 1;
+        if Data(&entries).next().ok_or(MALFORMED)? != DataItem::List(0) || id != b">" {
+            (self.found, asker.has_changed) = (self.found + 1, true);
+            DataWriter(&mut self.answer).bytes(key);
+            self.answer.extend_from_slice(&entries);
+        }
+        Ok(())
+    }
+}
