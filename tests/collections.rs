@@ -212,6 +212,40 @@ fn random_commands_on_streams_are_answered_as_by_redis() {
     });
 }
 
+#[test]
+fn a_dump_that_cannot_be_stored_removes_nothing() {
+    use ringlane_types::ValueType::{Hash, List, SortedSet};
+    use ringlane_types::data::DataWriter;
+    use ringlane_types::dump::{Dumped, write};
+
+    let Some(server) = Server::under_test(&["--cores", "2"], free_port()) else { return };
+    let mut stream = BufReader::new(TcpStream::connect(&server.address).expect("it listens"));
+    let mut ask = |request: &[u8]| {
+        stream.get_mut().write_all(request).expect("it reads");
+        stream.by_ref().lines().next().expect("an answer").expect("text")
+    };
+    assert_eq!(ask(&command(&["SET", "key", "old"])), "+OK");
+    let (many, long) =
+        ("$1\r\n1\r\n".repeat(2000), format!("$600000\r\n{}\r\n", "x".repeat(600_000)));
+    for (value_type, last, answer) in [
+        (List, "junk", "-ERR Bad data"),
+        (List, &long, "-ERR the dump has an element that is too long"),
+        (SortedSet, "$1\r\n1\r\n", "-ERR Bad data"),
+        (SortedSet, "$2\r\nNX\r\n$1\r\na\r\n", "-ERR Bad data"),
+        (Hash, "", "-ERR Bad data"),
+        (SortedSet, "", "+OK"),
+    ] {
+        assert_eq!(ask(&command(&["STRLEN", "key"])), ":3");
+        let mut request = b"*5\r\n$7\r\nRESTORE\r\n$3\r\nkey\r\n$1\r\n0\r\n".to_vec();
+        let parts = [many.as_bytes(), last.as_bytes()].into_iter();
+        write(parts, Dumped::Collection(value_type), &mut DataWriter(&mut request));
+        DataWriter(&mut request).bytes(b"REPLACE");
+        let told = ask(&request);
+        assert!(told.starts_with(answer), "{value_type:?}: {told}");
+    }
+    assert!(ask(&command(&["RESTORE", "key", "0", "no dump"])).starts_with("-BUSYKEY"));
+}
+
 /// Commands that depend on other keys than their own, or on all.
 const DEPENDENT: &[&str] = &[
     "RENAME KEY KEY",

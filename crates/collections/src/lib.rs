@@ -59,7 +59,7 @@ use run::Run;
 pub use run::fault_of_count;
 pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
-pub use showing::adding_function;
+pub use showing::{adding_function, longest_dumped};
 pub use thresholds::Thresholds;
 
 /// A collection, on its own or with its blocks.

@@ -1,6 +1,6 @@
 //! The elements of a collection one by one, in a form that says nothing of blocks and hashes: for snapshots and dumps.
 
-use ringlane_types::call::{Function, integer};
+use ringlane_types::call::{Arguments, Function, integer};
 use ringlane_types::dump::{self, Dumped};
 use ringlane_types::{PackedForm, ValueType};
 
@@ -10,7 +10,7 @@ use crate::layout::{
 use crate::memory::Memory;
 use crate::progress::SLICE_ELEMENTS;
 use crate::run::{NOT_AN_INTEGER, Outcome, Run};
-use crate::scores::written;
+use crate::scores::{read, written};
 use crate::sequence::visit_integers;
 use crate::{BlockList, Collection, layout_of};
 
@@ -27,6 +27,24 @@ pub fn adding_function(value_type: ValueType) -> Function {
         ValueType::SortedSet => Function::ZAdd,
         ValueType::String => unreachable!("a string is no collection"),
     }
+}
+
+/// The length of the longest of these strings of a dump. `None` unless its [`adding_function`] takes them all.
+pub fn longest_dumped(value_type: ValueType, mut strings: Arguments<'_>) -> Option<usize> {
+    let mut longest = 0;
+    while !strings.0.is_empty() {
+        let first = strings.next()?;
+        let second = match value_type {
+            ValueType::SortedSet => read(first).and(strings.next())?,
+            ValueType::Hash => strings.next()?,
+            _ => b"",
+        };
+        if value_type == ValueType::Hash && { strings }.next() == Some(first) {
+            strings.nth(1).filter(|deadline| deadline.len() == DEADLINE_BYTES)?;
+        }
+        longest = longest.max(first.len()).max(second.len());
+    }
+    Some(longest)
 }
 
 impl Collection {

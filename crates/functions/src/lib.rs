@@ -156,6 +156,7 @@ pub fn run(
         Function::StrLen => strings::length(item, &mut answer),
         Function::Dump => strings::dump(item, &mut answer),
         Function::ReadOn => Err("ERR only a shard has long answers"),
+        Function::ElementBytesMax => Err("ERR only a shard has collections"),
         Function::PfAdd => hyperloglog::add(arguments, item, context, value, &mut answer),
         Function::PfCount => hyperloglog::count(item, &mut answer),
         Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),

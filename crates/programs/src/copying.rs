@@ -2,10 +2,10 @@
 //! dump (RESTORE).
 //!
 //! What the target had goes before the first piece comes. If memory runs out then, the target is removed and the source
-//! stays.
+//! stays. A dump is read through before that, so one that cannot be stored removes nothing.
 
 use crate::options::is;
-use ringlane_collections::adding_function;
+use ringlane_collections::{adding_function, longest_dumped};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, Function, integer};
 use ringlane_types::codec;
@@ -23,6 +23,8 @@ const PIECE_BYTES: usize = 16 << 10;
 
 const OK: &[u8] = b"+OK\r\n";
 const BAD_DUMP: &[u8] = b"-ERR Bad data format\r\n";
+const NO_DUMP: &[u8] = b"-ERR DUMP payload version or checksum are wrong\r\n";
+const LONG_ELEMENT: &[u8] = b"-ERR the dump has an element that is too long for this node\r\n";
 
 /// What is asked for next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +35,10 @@ enum Stage {
     /// The source has become a string since the command was found to need pieces.
     ReadString,
     StoreString(u32),
+    /// The next piece of a dump, whose longest string so far has this many bytes.
+    Check(usize),
+    /// Whether the longest of all fits.
+    Measure(usize),
     Clear,
     Read,
     Add,
@@ -88,13 +94,11 @@ impl Copying {
         let mut copying = Self::to((key, None), Stage::Target, KeyEvent::Restore);
         let millis =
             arguments.next().and_then(integer).filter(|it| *it > 0).map(i64::cast_unsigned);
-        match arguments.next().and_then(dump::read) {
-            Some((strings @ [_, ..], Dumped::Collection(value_type))) => {
-                (copying.strings, copying.value_type) = (strings.to_vec(), value_type);
-            }
-            _ => {
-                copying.stage = copying.end(b"-ERR DUMP payload version or checksum are wrong\r\n")
-            }
+        // Without them it has no type, which is told unless the key is taken.
+        if let Some((strings @ [_, ..], Dumped::Collection(value_type))) =
+            arguments.next().and_then(dump::read)
+        {
+            (copying.strings, copying.value_type) = (strings.to_vec(), value_type);
         }
         copying.replaces = { arguments }.any(|word| is(word, "REPLACE"));
         match arguments.any(|word| is(word, "ABSTTL")) {
@@ -158,6 +162,19 @@ impl Copying {
         }
     }
 
+    /// Checks the next piece of a dump. Returns for how many requests that counts.
+    fn check(&mut self, longest: usize) -> u32 {
+        let (piece, strings) = self.piece();
+        let found = longest_dumped(self.value_type, Arguments(piece));
+        self.added_bytes = (self.added_bytes + piece.len()) % self.strings.len();
+        self.stage = match found {
+            None => self.end(BAD_DUMP),
+            Some(bytes) if self.added_bytes == 0 => Stage::Measure(longest.max(bytes)),
+            Some(bytes) => Stage::Check(longest.max(bytes)),
+        };
+        1 + strings as u32 / 4
+    }
+
     /// Takes a piece of the source, and the index of the next one. `None` if the source has gone.
     fn take_piece(&mut self, mut data: Data<'_>) -> Option<Stage> {
         let all = data.0;
@@ -194,6 +211,10 @@ impl Copying {
                 self.value_type = found.unwrap_or_default();
                 Stage::Target
             }
+            (Stage::Measure(longest), Some(DataItem::Integer(most))) if longest as i64 <= most => {
+                Stage::Clear
+            }
+            (Stage::Measure(_), _) => self.end(LONG_ELEMENT),
             (Stage::Read, _) => self.take_piece(data).unwrap_or_else(|| evicted(self)),
             (Stage::Add, Some(DataItem::Integer(added))) => self.added(added),
             (Stage::Add, Some(DataItem::Error([b'O', ..]))) => evicted(self),
@@ -230,6 +251,8 @@ impl Program for Copying {
         let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
         let operation = match stage {
             Stage::Source | Stage::Target => Operation::Get(Get::INSPECT),
+            Stage::Check(longest) => return ProgramStep::Worked(self.check(longest)),
+            Stage::Measure(_) => call(Function::ElementBytesMax, b""),
             Stage::Type => call(Function::Object, &self.arguments),
             Stage::ReadString => Operation::Get(Get::default()),
             Stage::StoreString(flags) => {
@@ -287,6 +310,8 @@ impl Program for Copying {
                 None => b"-BUSYKEY Target key name already exists.\r\n",
             }),
             (Stage::Target, Response::Hit(_) | Response::Miss) => match self.value_type {
+                ValueType::String if self.source.is_none() => self.end(NO_DUMP),
+                _ if self.source.is_none() => Stage::Check(0),
                 ValueType::String => Stage::ReadString,
                 _ => Stage::Clear,
             },
@@ -306,7 +331,12 @@ impl Program for Copying {
                 Stage::Done
             }
             (
-                Stage::Type | Stage::Read | Stage::Add | Stage::Count | Stage::Deadline,
+                Stage::Type
+                | Stage::Measure(_)
+                | Stage::Read
+                | Stage::Add
+                | Stage::Count
+                | Stage::Deadline,
                 Response::Data(data),
             ) => self.after_data(data),
             (Stage::Read | Stage::Add | Stage::Count | Stage::Deadline, failure) => {

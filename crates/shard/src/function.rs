@@ -50,6 +50,7 @@ impl Shard {
                 return self.call_collection(request, call, now);
             }
             Function::ReadOn => return self.read_on(request.hash, call, now),
+            Function::ElementBytesMax => return self.tell_element_bytes_max(now),
             // A string needs no slices.
             Function::Dump => drop(self.take_unfinished_call()),
             _ => {}

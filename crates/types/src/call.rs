@@ -211,6 +211,8 @@ functions! {
     Dump = 23, Read;
     /// Returns the next part of a long answer.
     ReadOn = 24, Read;
+    /// Returns how long an element of a collection may be, whatever the key has.
+    ElementBytesMax = 30, Read;
     /// Counts the replicas that hold the latest write, in a cluster.
     Census = 31, Read;
     /// Adds to the beginning of a list.

@@ -53,9 +53,9 @@ pub fn dumped(value: &[u8], flags: u32) -> Vec<u8> {
     [value, tail([value].into_iter(), Dumped::String(flags)).as_bytes()].concat()
 }
 
-/// Whether `payload` claims to be the dump of a collection.
-pub fn is_collection(payload: &[u8]) -> bool {
-    payload.last_chunk::<TAIL_BYTES>().is_some_and(|tail| tail.starts_with(b":rl2"))
+/// Whether `payload` claims to be the dump of a string.
+pub fn is_string(payload: &[u8]) -> bool {
+    payload.last_chunk::<TAIL_BYTES>().is_some_and(|tail| tail.starts_with(b":rl1"))
 }
 
 /// The value that was dumped as `payload`. `None` if nobody dumped it like this.
@@ -63,9 +63,9 @@ pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
     let at = payload.len().checked_sub(TAIL_BYTES).filter(|bytes| *bytes <= DUMPED_BYTES_MAX)?;
     let (value, found) = payload.split_at(at);
     let number = u32::from_str_radix(std::str::from_utf8(found.get(5..13)?).ok()?, 16).ok()?;
-    let kind = match is_collection(payload) {
-        true => Dumped::Collection(*ValueType::ALL.get(number as usize).filter(|_| number > 0)?),
-        false => Dumped::String(number),
+    let kind = match is_string(payload) {
+        true => Dumped::String(number),
+        false => Dumped::Collection(*ValueType::ALL.get(number as usize).filter(|_| number > 0)?),
     };
     (tail([value].into_iter(), kind).as_bytes() == found).then_some((value, kind))
 }

@@ -1,12 +1,23 @@
-//! What there is for clients that wait for elements.
+//! What there is for clients that wait for elements, and what there is room for.
 
 use crate::Shard;
-use ringlane_collections::Collection;
+use ringlane_collections::{Collection, Pace};
 use ringlane_types::ValueType;
+use ringlane_types::data::{Data, DataWriter};
 use ringlane_types::hash::KeyHash;
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 impl Shard {
+    /// Answers how long an element may be.
+    #[cold]
+    pub(crate) fn tell_element_bytes_max(&mut self, now: Instant) -> Response<'_> {
+        let bytes = self.collection_context(Pace::Whole, now).element_bytes_max;
+        self.scratch.answer.clear();
+        DataWriter(&mut self.scratch.answer).integer(bytes as i64);
+        Response::Data(Data(&self.scratch.answer))
+    }
+
     /// The type of a key's collection and the number of its elements. It changes nothing, and counts as no use.
     pub fn stock(&self, key: &[u8], hash: KeyHash, now: Instant) -> Option<(ValueType, usize)> {
         let (_, head) = self.find_any(key, hash)?;

@@ -27,8 +27,9 @@ impl RespCommand {
             return Some(call);
         }
         if self == Self::Restore {
-            let is_collection = { arguments }.nth(2).is_some_and(dump::is_collection);
-            return is_collection.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
+            // Of what is no dump at all, Redis first says whether the key is taken.
+            let is_program = { arguments }.nth(2).is_some_and(|payload| !dump::is_string(payload));
+            return is_program.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
         }
         let kind = same_names!(self,
             XRead XReadGroup LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
