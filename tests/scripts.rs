@@ -88,6 +88,27 @@ fn commands_of_a_script_may_take_slices() {
 }
 
 #[test]
+fn nobody_hears_of_the_key_in_which_a_result_waits() {
+    let server = start(&[]);
+    let [mut client, mut listener, mut walker] = [(); 3].map(|()| server.connect());
+    let id = ask(&mut listener, &["CLIENT", "ID"]);
+    ask(&mut listener, &["SUBSCRIBE", "__redis__:invalidate"]);
+    ask(
+        &mut client,
+        &["EVAL", "for i = 1, 5000 do redis.call('sadd', KEYS[1], 'm' .. i) end", "1", "{a}set"],
+    );
+    assert_eq!(
+        ask(&mut client, &["CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", &id[1..]]),
+        "+OK"
+    );
+    client.send(&resp::command(&["SUNIONSTORE", "{a}set", "{a}set", "{a}other"]));
+    (0..50).for_each(|_| assert_eq!(ask(&mut walker, &["KEYS", "*staging"]), ""));
+    assert_eq!([answer(&mut client), ask(&mut client, &["SET", "{a}last", "1"])], [":5000", "+OK"]);
+    let told = std::iter::repeat_with(|| answer(&mut listener));
+    told.inspect(|it| assert!(!it.contains("staging"), "{it}")).find(|it| it.contains("last"));
+}
+
+#[test]
 fn a_script_without_an_end_is_told_of_and_killed() {
     let server = start(&["--script-busy-after", "10ms", "--script-time-limit", "10m"]);
     let (stuck, other) = (&mut server.connect(), &mut server.connect());

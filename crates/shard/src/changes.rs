@@ -18,7 +18,7 @@ use super::{Shard, StoredRecord};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::key_event::{KeyChange, KeyEvent};
-use ringlane_types::program::Told;
+use ringlane_types::program::{Told, is_staging};
 use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -199,7 +199,7 @@ impl Shard {
                     let (key, rest) = keys.split_at(bytes);
                     keys = rest;
                     let (has_changed, change) = becomes.outcome();
-                    if has_changed {
+                    if has_changed && (change.is_some() || !is_staging(key)) {
                         let record = self.record(key, hash, now);
                         let key = Key { database: hash.database(), bytes: key };
                         show(ShardChange::Record { key, record, cause, change, author });

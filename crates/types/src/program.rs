@@ -18,7 +18,7 @@ use crate::time::Instant;
 mod call;
 mod stream_reading;
 
-pub use call::{ProgramCall, ProgramKind, Reach, key_count};
+pub use call::{ProgramCall, ProgramKind, Reach, is_staging, key_count};
 pub use stream_reading::StreamReading;
 
 /// A command on several keys, at work.

@@ -279,6 +279,11 @@ impl Engine {
         REQUESTS_AT_ONCE - budget
     }
 
+    /// Whether a key, as it is stored, has a part of what a program is making of it.
+    pub fn is_partial(&self, key: Key<'_>) -> bool {
+        self.transactions.locks.is_partial(KeyHash::of_key(key, &self.config.hash_secret))
+    }
+
     fn hash_among(&self, databases: &DatabaseMap, key: Key<'_>) -> KeyHash {
         databases.stored_hash(KeyHash::of_key(key, &self.config.hash_secret))
     }

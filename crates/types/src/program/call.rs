@@ -112,6 +112,11 @@ kinds! {
 /// What makes the name of a target that of the key where a large result waits.
 const STAGING_SUFFIX: &[u8] = b"\0staging";
 
+/// Whether a key has the name of one [where a large result waits](ProgramCall::staging).
+pub fn is_staging(key: &[u8]) -> bool {
+    key.ends_with(STAGING_SUFFIX)
+}
+
 impl ProgramKind {
     /// Its code.
     pub const fn code(self) -> u8 {
