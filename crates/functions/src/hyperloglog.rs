@@ -19,6 +19,8 @@ use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
 
+/// How many scans of its string a count takes as long as: registers are unpacked one by one.
+pub(super) const COUNTING_PASSES: usize = 32;
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
 /// The highest value that a hash gives a register.

@@ -79,6 +79,8 @@ pub struct Scratch {
     pub answer: Vec<u8>,
     /// The new value, or a part of it.
     pub value: Vec<u8>,
+    /// The time that it has spent on the old value, as the bytes that could have been scanned meanwhile.
+    pub read_bytes: usize,
 }
 
 /// The value that [`Change::Replace`] brings. SET stores a long one from where it has arrived.
@@ -127,7 +129,8 @@ pub fn run(
 ) -> Change {
     scratch.answer.clear();
     scratch.value.clear();
-    let Scratch { answer, value } = scratch;
+    scratch.read_bytes = item.map_or(0, |item| item.value.len()) * passes(call.function);
+    let Scratch { answer, value, .. } = scratch;
     let mut answer = DataWriter(answer);
     let mut arguments = call.arguments;
     let outcome = match call.function {
@@ -171,6 +174,16 @@ pub fn run(
         DataWriter(&mut scratch.answer).error(refusal);
         Change::Nothing
     })
+}
+
+/// How many scans of its value a function takes as long as.
+#[inline]
+fn passes(function: Function) -> usize {
+    match function {
+        Function::BitCount | Function::BitPos | Function::Digest | Function::DelIfEq => 1,
+        Function::PfCount => hyperloglog::COUNTING_PASSES,
+        _ => 0,
+    }
 }
 
 /// The next argument as a whole number.

@@ -98,7 +98,7 @@ impl Shard {
         let value_bytes_max = (self.item_bytes_max as usize).saturating_sub(request.key.len() + 64);
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
-        let read_bytes = bytes_read(call.function, value_bytes, scratch.answer.len());
+        let read_bytes = scratch.read_bytes + scratch.answer.len();
         let new = new_value(call, &scratch);
         let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
         self.work = self.work.wrapping_add(work as u32);
@@ -226,17 +226,6 @@ impl Shard {
         self.scratch.answer.clear();
         ringlane_types::data::DataWriter(&mut self.scratch.answer).error(fault);
         Response::Data(Data(&self.scratch.answer))
-    }
-}
-
-/// The time that a function has spent on its value, as the bytes that could have been scanned meanwhile.
-fn bytes_read(function: Function, value_bytes: usize, answer_bytes: usize) -> usize {
-    /// Registers are unpacked one by one.
-    const UNPACKING: usize = 32;
-    match function {
-        Function::BitCount | Function::BitPos | Function::Digest | Function::DelIfEq => value_bytes,
-        Function::PfCount => UNPACKING * value_bytes,
-        _ => answer_bytes,
     }
 }
 
