@@ -15,7 +15,7 @@ fn answer(client: &mut Client) -> String {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {
         (b'*', Ok(count)) => Vec::from_iter((0..count).map(|_| answer(client))).join(" "),
-        (b'$', Ok(_)) => client.line(),
+        (b'$', Ok(bytes)) => String::from_utf8_lossy(&client.take(bytes + 2)[..bytes]).into(),
         _ => line,
     }
 }
@@ -169,6 +169,27 @@ fn limits_end_a_script_and_what_it_has_written_stays() {
         |rounds| ask(&mut server.connect(), &["EVAL", "for i = 1, ARGV[1] do end", "0", rounds]);
     assert_eq!(looping("1500000"), "$-1");
     assert!(looping("2500000").contains("--script-instructions"));
+}
+
+#[test]
+fn statistics_count_as_those_of_redis() {
+    let server = start(&[]);
+    let [mut client, mut other] = [(); 2].map(|()| server.connect());
+    for line in [
+        "EVAL return(redis.error_reply('MADE_UP\\32code')) 0",
+        "RPUSH a x",
+        "RPOPLPUSH a b",
+        "MULTI",
+        "GET c",
+        "EXEC",
+    ] {
+        ask(&mut client, &Vec::from_iter(line.split(' ')));
+    }
+    assert!(ask(&mut other, &["CLIENT", "LIST"]).contains("cmd=exec"));
+    let told = ask(&mut other, &["INFO", "errorstats", "persistence"]);
+    for line in ["errorstat_MADE_UP:count=1", "rdb_changes_since_last_save:2"] {
+        assert!(told.lines().any(|it| it == line), "{told}");
+    }
 }
 
 #[test]

@@ -264,7 +264,7 @@ fn commands(snapshot: &Snapshot<'_>, text: &mut String) {
 }
 
 fn errors(snapshot: &Snapshot<'_>, text: &mut String) {
-    for (code, count) in snapshot.commands().errors() {
+    for (code, count) in snapshot.commands().errors_by_own_codes() {
         let _ = write!(text, "errorstat_{code}:count={count}\r\n");
     }
 }

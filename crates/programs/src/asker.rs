@@ -126,6 +126,8 @@ pub(crate) struct Asker {
     reply: Option<Step<Reply>>,
     /// Something has been changed, so the keys must stay locked.
     pub(crate) has_changed: bool,
+    /// What it asks for from now on counts as one change with what it has changed.
+    pub(crate) completes_change: bool,
     /// Keys that are removed when the command ends: what they have is no whole result.
     pub(crate) unfinished: Vec<Vec<u8>>,
     /// For how many requests it has computed since it last said so.
@@ -156,6 +158,7 @@ impl Asker {
             told: Told::AsUsual,
             reply: None,
             has_changed: false,
+            completes_change: false,
             unfinished: Vec::new(),
             work: 0,
         }

@@ -46,7 +46,7 @@ impl Work for ListMove {
         if !self.is_added {
             let push = if self.to_left { Function::LPush } else { Function::RPush };
             asker.call(&self.target, push, &[element])?.count()?;
-            self.is_added = true;
+            (self.is_added, asker.completes_change) = (true, true);
         }
         let pop = if self.from_left { Function::LPop } else { Function::RPop };
         asker.call(&self.source, pop, &[])?;

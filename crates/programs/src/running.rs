@@ -121,4 +121,8 @@ impl Program for Running {
     fn answered(&mut self, response: &Response<'_>) {
         self.asker().take(response);
     }
+
+    fn completes_change(&self) -> bool {
+        self.asker.as_ref().is_some_and(|asker| asker.completes_change)
+    }
 }

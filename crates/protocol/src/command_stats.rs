@@ -17,6 +17,7 @@ use ringlane_types::data::{Data, DataItem};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
+mod other_codes;
 mod outcomes;
 
 pub use outcomes::{Outcomes, Reads};
@@ -70,6 +71,8 @@ pub struct CommandStats {
     calls: Table<u64>,
     rare: Box<Table<Rare>>,
     errors: [u64; ERROR_CODES.len()],
+    /// Some of those that count as `other`, by their own codes.
+    other_codes: Vec<(Box<str>, u64)>,
 }
 
 /// What is counted of one command.
@@ -95,6 +98,7 @@ impl Default for CommandStats {
             calls: [0; CommandId::COUNT],
             rare: Box::new([Rare::default(); CommandId::COUNT]),
             errors: [0; ERROR_CODES.len()],
+            other_codes: Vec::new(),
         }
     }
 }
@@ -303,6 +307,7 @@ impl CommandStats {
         }
         if let Some(error) = error {
             self.errors[error_code(error)] += 1;
+            self.note_code(error);
         }
         command.filter(|_| error.is_none())
     }
@@ -345,6 +350,7 @@ impl CommandStats {
             add(&mut sum.sampled_nanos, more.sampled_nanos);
         }
         self.errors.iter_mut().zip(other.errors).for_each(|(sum, more)| add(sum, more));
+        other.other_codes.iter().for_each(|(code, count)| self.count_code(code, *count));
     }
 
     /// The counts of one protocol's commands, by their codes.

@@ -24,7 +24,7 @@ impl Shard {
     }
 
     /// Makes [`Shard::change_count`] `count`, after its parts have moved for other reasons than changes.
-    pub(super) fn set_change_count(&mut self, count: u64) {
+    pub fn set_change_count(&mut self, count: u64) {
         self.count_changes(count.wrapping_sub(self.change_count()));
     }
 }

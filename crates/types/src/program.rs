@@ -29,6 +29,11 @@ pub trait Program: Debug + Send {
     /// Takes the response to the request that it has just asked for.
     fn answered(&mut self, response: &Response<'_>);
 
+    /// Whether the request that it has just asked for is the second half of one change, for statistics.
+    fn completes_change(&self) -> bool {
+        false
+    }
+
     /// The only core at which [`Program::next`] may be called, if a part of its state cannot travel.
     fn home(&self) -> Option<u32> {
         None

@@ -365,6 +365,7 @@ impl Engine {
                         Some(stop) => break stop,
                         None => {
                             session.upcoming = Upcoming::Request;
+                            resp(&mut session.decoder).note_answered(execution.form.command);
                             return None;
                         }
                     }

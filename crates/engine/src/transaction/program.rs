@@ -395,6 +395,7 @@ impl Engine {
             return Ok(1);
         }
         let (noted, work) = (self.shard.changes_noted(), self.shard.work());
+        let changes = program.completes_change().then(|| self.shard.change_count());
         let mut spent = 1 + quantum::of_input(running.request.len());
         if let (Operation::Call(call), true) =
             (request.operation, request.operation.is_on_collection())
@@ -409,6 +410,7 @@ impl Engine {
                 program.answered(response);
             }
         });
+        changes.into_iter().for_each(|count| self.shard.set_change_count(count));
         self.shard.sign_changes(noted, client.number());
         self.shard.tell_changes(noted, told);
         *unfinished = self.shard.take_unfinished_call();

@@ -372,6 +372,9 @@ impl Engine {
         };
         let reply = Reply::plain(ReplyForm::Resp(form));
         self.commands.end(Failure::of(&reply.form, &response));
+        if let Response::Data(Data([b'-', error @ ..])) = response {
+            self.commands.note_code(error);
+        }
         write_answer(&reply, &response, &mut session.pipeline, context.now, out);
         while !messages.is_empty() {
             let database = resp(&mut session.decoder).database();

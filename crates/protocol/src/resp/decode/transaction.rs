@@ -154,6 +154,11 @@ impl RespDecoder {
         self.next_collected(commands, context)
     }
 
+    /// Notes that a command has been answered, within which others may have been decoded.
+    pub fn note_answered(&mut self, command: RespCommand) {
+        self.command = Some(command);
+    }
+
     /// Forgets the rest of a command on several keys, whose transaction is refused.
     pub fn forget_keys(&mut self) {
         self.keys = None;

@@ -17,7 +17,11 @@ fn split_last(all: Arguments<'_>) -> (Arguments<'_>, Option<&[u8]>) {
 }
 
 fn millis_of(seconds: Option<&[u8]>) -> Result<u64, Refusal> {
-    let seconds = seconds.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+    let read = |text: &str| match text.strip_prefix("0x") {
+        Some(digits) => u128::from_str_radix(digits, 16).ok().map(|whole| whole as f64),
+        None => text.parse().ok(),
+    };
+    let seconds = seconds.and_then(|text| read(std::str::from_utf8(text).ok()?));
     let seconds: f64 = seconds.ok_or("ERR timeout is not a float or out of range")?;
     if seconds < 0.0 {
         return Err("ERR timeout is negative".into());

@@ -1,0 +1,38 @@
+//! Errors whose codes are not among [`ERROR_CODES`], as scripts make them up. Only INFO tells them apart.
+
+use super::{CommandStats, ERROR_CODES, error_code};
+
+/// Codes that a core tells apart, and the bytes of each. Further ones stay `other`.
+const CODES_MAX: usize = 64;
+const CODE_BYTES_MAX: usize = 32;
+const OTHER: usize = ERROR_CODES.len() - 1;
+
+impl CommandStats {
+    /// Notes the code of an error that has been counted.
+    #[cold]
+    pub fn note_code(&mut self, error: &[u8]) {
+        let is_part = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte == b'_';
+        let length = error.iter().take(CODE_BYTES_MAX).take_while(is_part).count();
+        let code = str::from_utf8(&error[..length]).expect("it is ASCII");
+        let has_room =
+            self.other_codes.len() < CODES_MAX || self.other_codes.iter().any(|it| *it.0 == *code);
+        if has_room && error_code(error) == OTHER && !["", ERROR_CODES[OTHER]].contains(&code) {
+            self.count_code(code, 1);
+        }
+    }
+
+    pub(super) fn count_code(&mut self, code: &str, count: u64) {
+        match self.other_codes.iter_mut().find(|(known, _)| **known == *code) {
+            Some((_, sum)) => *sum += count,
+            None => self.other_codes.push((code.into(), count)),
+        }
+    }
+
+    /// As [`CommandStats::errors`], with these apart from `other`.
+    pub fn errors_by_own_codes(&self) -> impl Iterator<Item = (&str, u64)> {
+        let own = self.other_codes.iter().map(|(code, count)| (&**code, *count));
+        let mut counts = self.errors;
+        counts[OTHER] = counts[OTHER].saturating_sub(own.clone().map(|(_, count)| count).sum());
+        ERROR_CODES.into_iter().zip(counts).filter(|(_, count)| *count > 0).chain(own)
+    }
+}
