@@ -137,3 +137,25 @@ fn changes_of_all_protocols_are_published_in_json() {
     expected.sort_unstable();
     assert_eq!(heard, expected);
 }
+
+#[test]
+fn commands_are_told_by_what_they_have_done() {
+    let server = Server::start(&["-t", "2", "--notify-keyspace-events", "Kht"]);
+    let (mut told, mut client) = (subscriber(&server, &["__keyspace@0__:*"]), server.connect());
+    for (line, event) in [
+        ("HSET hash a 1 b 2", "hset"),
+        ("HPEXPIRE hash 900000 FIELDS 1 a", "hexpire"),
+        ("HPEXPIRE hash 0 FIELDS 1 a", "hexpired"),
+        ("XGROUP CREATE log g 0 MKSTREAM", "xgroup-create"),
+        ("XREADGROUP GROUP g ann STREAMS log >", "xgroup-createconsumer"),
+        ("XADD log 1 a b", "xadd"),
+        ("XREADGROUP GROUP g ann STREAMS log >", ""),
+        ("XACK log g 1", ""),
+        ("XGROUP DESTROY log g", "xgroup-destroy"),
+    ] {
+        client.send(&command(&Vec::from_iter(line.split(' '))));
+        if !event.is_empty() {
+            assert_eq!(message(&mut told)[3], event, "{line}");
+        }
+    }
+}

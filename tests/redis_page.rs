@@ -62,7 +62,7 @@ fn difference(command: RespCommand) -> &'static str {
              is computed at once. A collection has at most about `--max-item-size` in this form."
         }
         Restore => {
-            "Takes what this server has dumped. `IDLETIME` and `FREQ` have no effect; a faulty payload is \
+            "Takes what this server has dumped. `IDLETIME` and `FREQ` have no effect; a string with a wrong checksum is \
              refused even if the key is taken."
         }
         Expire | PExpire | ExpireAt | PExpireAt => {

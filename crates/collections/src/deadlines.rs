@@ -8,6 +8,8 @@
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, Function, integer};
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::Told;
 use ringlane_types::time::Instant;
 
 use crate::Collection;
@@ -135,6 +137,7 @@ impl<M: Memory> Run<'_, '_, M> {
             false => Ok(0),
             true if new <= now => {
                 run.remove_field(field);
+                run.progress.told = Told::As(KeyEvent::HExpired);
                 Ok(2)
             }
             true => run.change_deadline(field, Some(new)),

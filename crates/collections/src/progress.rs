@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::long_answer::LongAnswer;
+use ringlane_types::program::Told;
 
 /// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
 pub(crate) const PASSED_BYTES: usize = 32;
@@ -44,8 +45,8 @@ pub struct SliceProgress {
     /// The places that it has found and not answered yet: what orders them, and their ranks.
     pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
-    /// Keyspace notifications have no name for what it has changed.
-    pub is_silent: bool,
+    /// What keyspace notifications call what it has changed.
+    pub told: Told,
     /// What its answer lacks, if that is sent in parts.
     pub rest: Option<LongAnswer>,
 }

@@ -282,13 +282,12 @@ impl Shard {
         }
     }
 
-    /// Has clients hear nothing of the present request: they have heard of an earlier slice of it.
-    pub(super) fn mute_request(&mut self) {
-        let feed = self.feed.iter_mut().filter(|feed| !feed.is_incomplete);
-        for noted in feed.flat_map(|feed| feed.noted.iter_mut().rev()) {
-            if let Noted::Key { cause: Cause::Client, becomes, .. } = noted {
-                return *becomes = Becomes::Gone(None);
-            }
+    /// Has clients hear of the present request as it wants.
+    pub(super) fn tell_request(&mut self, told: Told) {
+        let is_it = |noted: &Noted| matches!(noted, Noted::Key { cause: Cause::Client, .. });
+        let feed = self.feed.as_ref().filter(|feed| !feed.is_incomplete);
+        if let Some(from) = feed.and_then(|feed| feed.noted.iter().rposition(is_it)) {
+            self.tell_changes(from, told);
         }
     }
 

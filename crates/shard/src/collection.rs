@@ -19,6 +19,7 @@ use ringlane_types::command::Access;
 use ringlane_types::data::Data;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
+use ringlane_types::program::Told;
 use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -179,8 +180,10 @@ impl Shard {
         if let (Some(rest), Some(head)) = (long.progress.rest.take(), &head) {
             return self.begin_reading(head, rest, now);
         }
-        if long.has_changed && has_elements || long.progress.is_silent {
-            self.mute_request();
+        // Clients have heard of an earlier slice.
+        let told = if long.has_changed && has_elements { Told::Not } else { long.progress.told };
+        if told != Told::AsUsual {
+            self.tell_request(told);
         }
         self.drain_inline(now);
         self.end_change();

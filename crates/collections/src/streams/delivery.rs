@@ -8,6 +8,7 @@ use super::{answer_entry, parse_bound, parse_id};
 use crate::memory::Memory;
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::integer;
+use ringlane_types::program::Told;
 use ringlane_types::stream_id::StreamId;
 
 /// Entries that one command hands out, and the bytes from which on they are fewer: it is not done in slices.
@@ -67,7 +68,9 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             .and_then(|()| {
                 handover.last_delivered.map_or(Ok(()), |id| self.set_last_delivered(group, id))
             });
-        self.progress.is_silent = self.has_changed && !is_new;
+        if self.has_changed && !is_new {
+            self.progress.told = Told::Not;
+        }
         outcome
     }
 

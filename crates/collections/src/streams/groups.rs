@@ -6,6 +6,7 @@ use crate::memory::Memory;
 use crate::progress::PAUSED;
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::Function;
+use ringlane_types::program::Told;
 use ringlane_types::stream_id::StreamId;
 
 /// Longest name of a group or consumer: each pending entry has both twice.
@@ -171,7 +172,9 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             let id = parse_id(run.argument()?, 0)?;
             run.spend(ROW_ELEMENTS, 0);
             let was_pending = run.remove_pending(group, id);
-            run.progress.is_silent |= was_pending;
+            if was_pending {
+                run.progress.told = Told::Not;
+            }
             Ok(was_pending)
         })?;
         self.answer.integer(count);
