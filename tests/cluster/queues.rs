@@ -134,3 +134,30 @@ fn a_long_stream_is_read_in_parts_from_a_node_that_has_missed_it() {
     }
     assert_eq!(read[1..], ids[ENTRIES - 300..]);
 }
+
+#[test]
+fn a_group_delivers_each_entry_once_and_outlives_a_node() {
+    const ENTRIES: usize = 120;
+    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut clients: Vec<Client> = cluster.up().map(Node::client).collect();
+    assert_eq!(ask(&mut clients[0], "XGROUP CREATE jobs g 0 MKSTREAM"), ["+OK"]);
+    let mut early =
+        waiter(&cluster.nodes[1], "XREADGROUP GROUP g early COUNT 1 BLOCK 0 STREAMS jobs >");
+    ask(&mut clients[2], "XADD jobs 0-1 job first");
+    assert_eq!(answer(&mut early), ["jobs", "0-1", "job", "first"]);
+    for number in 1..=ENTRIES {
+        let (id, value) = (format!("{number}-0"), "v".repeat(200));
+        ask(&mut clients[number % 3], &format!("XADD jobs {id} job {value}"));
+        let read = format!("XREADGROUP GROUP g worker{} STREAMS jobs >", number % 2);
+        assert_eq!(ask(&mut clients[(number + 1) % 3], &read), ["jobs", &id, "job", &value]);
+        if number % 2 == 0 {
+            assert_eq!(ask(&mut clients[(number + 2) % 3], &format!("XACK jobs g {id}")), [":1"]);
+        }
+    }
+    cluster.nodes[0].kill();
+    cluster.wait_state(0, "dead");
+    let client = &mut clients[1];
+    assert_eq!(ask(client, "XPENDING jobs g").join(" "), ":61 0-1 119-0 early 1 worker1 60");
+    assert_eq!(ask(client, "XAUTOCLAIM jobs g heir 0 0 COUNT 2 JUSTID"), ["3-0", "0-1", "1-0"]);
+    assert_eq!(ask(client, "XGROUP DELCONSUMER jobs g worker1"), [":59"]);
+}

@@ -1,4 +1,4 @@
-//! Streams come back with the ids that their entries were given.
+//! Streams come back with the ids that their entries were given, and with their groups.
 
 use super::live::Server;
 use super::scratch;
@@ -15,8 +15,14 @@ fn entries_and_the_last_id_survive_in_the_log_and_in_a_snapshot() {
     let add = format!("XADD long MAXLEN 150 * field {value}");
     let ids: Vec<String> = (0..200).map(|_| redis(&mut client, &add)).collect();
     assert_eq!(redis(&mut client, "XADD empty MAXLEN 0 7-7 field value"), "7-7");
+    let mut reader = server.connect();
+    assert_eq!(redis(&mut reader, "XGROUP CREATE long g 0"), "+OK");
+    // The rest of its answer is never read.
+    assert_eq!(redis(&mut reader, "XREADGROUP GROUP g ann COUNT 3 STREAMS long >"), "*1");
+    assert_eq!(redis(&mut client, &format!("XACK long g {}", ids[50])), ":1");
     let check = |server: &Server| {
         let mut client = server.connect();
+        assert_eq!(redis(&mut server.connect(), "XPENDING long g - + 9 ann"), "*2");
         assert!(redis(&mut client, "XADD empty 7-7 field value").contains("equal or smaller"));
         assert_eq!(redis(&mut client, "XRANGE long - +"), "*150");
         for id in &ids[50..] {
