@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Lists, sets, hashes and sorted sets: CPU per command and memory beside a peer, and the longest turn.
+"""Lists, sets, hashes and sorted sets: CPU per command and memory beside a peer, the longest turn, and timeouts.
 
     cargo build --release && benches/containers.py target/release/ringlane --peer valkey-server \\
-        --benchmark valkey-benchmark [--only cpu,memory,turns] [--scale 0.1]
+        --benchmark valkey-benchmark [--only cpu,memory,turns,timeouts] [--scale 0.1]
 
 One core against one thread, on one CPU, and the load on another. CPU is that of the whole process, kernel included,
 in alternating rounds: medians, with the least and greatest ratio. Memory is what its resident bytes have grown by.
@@ -11,6 +11,7 @@ in alternating rounds: medians, with the least and greatest ratio. Memory is wha
 
 import argparse
 import os
+import random
 import socket
 import subprocess
 import tempfile
@@ -207,12 +208,33 @@ def turns():
                 print(f"| {kind} {what} | {longest_turn(port)} |", flush=True)
 
 
+def lateness(is_peer):
+    """By how many µs a client that waits in vain is answered after its timeout; a round trip is included."""
+    figures = {}
+    with running(is_peer) as (port, _), socket.create_connection(("127.0.0.1", port)) as connection:
+        for command in ["BLPOP none {seconds}", "BLMOVE none other LEFT LEFT {seconds}", "XREAD BLOCK {millis} STREAMS none $"]:
+            late = []
+            for number in range(scaled(300)):
+                millis = 1 + number % 20
+                request = encoded(command.format(seconds=millis / 1000, millis=millis).encode().split())
+                # Waits begin anywhere within a millisecond.
+                time.sleep(random.random() / 1000)
+                begun = time.perf_counter_ns()
+                connection.sendall(request)
+                assert connection.recv(64).endswith(b"-1\r\n")
+                late.append((time.perf_counter_ns() - begun) / 1000 - millis * 1000)
+            late.sort()
+            for name, share in [("least", 0), ("median", 0.5), ("99 %", 0.99)]:
+                figures[f"{command.split()[0]}, {name}"] = late[int(share * len(late))]
+    return figures
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("server")
     parser.add_argument("--peer")
     parser.add_argument("--benchmark", default="redis-benchmark")
-    parser.add_argument("--only", default="cpu,memory,turns")
+    parser.add_argument("--only", default="cpu,memory,turns,timeouts")
     parser.add_argument("--scale", type=float, default=1)
     parser.add_argument("--cpu", default="0")
     parser.add_argument("--load-cpu", default="1")
@@ -223,3 +245,5 @@ if __name__ == "__main__":
         compare("bytes", bytes_per_thing)
     if "turns" in OPTIONS.only:
         turns()
+    if "timeouts" in OPTIONS.only:
+        compare("µs behind the timeout", lateness)
