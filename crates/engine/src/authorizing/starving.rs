@@ -65,7 +65,7 @@ impl Engine {
     }
 
     /// Discards a transaction with this `error`, if `beyond` adds a command to it or is its EXEC. With
-    /// `only_if_growing`, commands that take no memory pass.
+    /// `only_if_growing`, the EXEC of commands that take no memory passes.
     pub(crate) fn refuse_collected(
         &mut self,
         session: &mut Session,
@@ -74,16 +74,13 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         let Decoder::Resp(decoder) = &mut session.decoder else { return };
-        let (last_grows, any_grows) = decoder.collected_growth();
         let (consumed, prefix, is_answered) = match *beyond {
-            Some(Step::Answer { consumed, answer: Answer::Bytes(b"+QUEUED\r\n"), .. })
-                if last_grows || !only_if_growing =>
-            {
+            Some(Step::Answer { consumed, answer: Answer::Bytes(b"+QUEUED\r\n"), .. }) => {
                 decoder.note_refusal();
                 (consumed, "", true)
             }
             Some(Step::Transaction { consumed, command: TransactionCommand::Execute, reply })
-                if any_grows || !only_if_growing =>
+                if decoder.collected_may_grow() || !only_if_growing =>
             {
                 decoder.take_collected();
                 (consumed, DISCARDED, reply.form.is_answered())

@@ -29,8 +29,8 @@ pub struct Collected {
     watched_bytes: usize,
     /// Why no command is performed, if one could not be collected.
     refusal: Option<&'static str>,
-    /// Whether the last command [may grow](RespCommand::may_grow), and whether any may.
-    growth: (bool, bool),
+    /// Whether any of them [may grow](RespCommand::may_grow).
+    may_grow: bool,
     /// What the connection accepted before MULTI.
     mode_before: Mode,
 }
@@ -100,9 +100,9 @@ impl RespDecoder {
         self.transaction.as_ref().filter(|_| is_open).map(|collected| collected.count)
     }
 
-    /// Whether the last command since MULTI [may grow](RespCommand::may_grow), and whether any may.
-    pub fn collected_growth(&self) -> (bool, bool) {
-        self.transaction.as_ref().map_or((false, false), |collected| collected.growth)
+    /// Whether any command since MULTI [may grow](RespCommand::may_grow).
+    pub fn collected_may_grow(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|collected| collected.may_grow)
     }
 
     /// The number of watched keys.
@@ -248,7 +248,7 @@ impl RespDecoder {
             collected.commands.extend_from_slice(words.0);
             collected.count += 1;
         }
-        collected.growth = (command.may_grow(), collected.growth.1 || command.may_grow());
+        collected.may_grow |= command.may_grow();
         // It counts when it is performed.
         self.command = None;
         Ok(Step::Answer { consumed, answer: Answer::Bytes(b"+QUEUED\r\n"), skip: 0 })
