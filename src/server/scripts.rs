@@ -62,17 +62,17 @@ pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String
     let keeping = move || {
         loop {
             thread::park();
-            let Some(revision) = kept.unkept_revision() else { continue };
+            let Some(revision) = kept.keeping.unkept_revision() else { continue };
             let outcome = save(&kept, &directory).inspect_err(|error| {
                 log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
             });
-            kept.note_kept(revision, outcome.is_ok());
+            kept.keeping.note_kept(revision, outcome.is_ok());
         }
     };
     let started = thread::Builder::new().name("libraries".into()).spawn(keeping);
     let started =
         started.map_err(|error| format!("cannot start the thread for functions: {error}"))?;
-    scripts.keep_by(Arc::new(LibraryKeeper(started.thread().clone())).into());
+    scripts.keeping.keep_by(Arc::new(LibraryKeeper(started.thread().clone())).into());
     Ok(())
 }
 

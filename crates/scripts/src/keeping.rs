@@ -7,11 +7,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::task::Waker;
 
-use crate::node::Scripts;
-
 /// Revisions of the libraries: each change makes the next one.
 #[derive(Debug, Default)]
-pub(crate) struct Keeping {
+pub struct LibraryKeeping {
     keeper: OnceLock<Waker>,
     latest: AtomicU64,
     /// The last one that the keeper has tried to write, and the last one that is on the disk.
@@ -19,7 +17,7 @@ pub(crate) struct Keeping {
     written: AtomicU64,
 }
 
-impl Keeping {
+impl LibraryKeeping {
     /// Tells the keeper of a change that has been made. Returns its revision, unless there is no keeper.
     pub(crate) fn note_change(&self) -> Option<u64> {
         let keeper = self.keeper.get()?;
@@ -32,28 +30,25 @@ impl Keeping {
     pub(crate) fn outcome(&self, revision: u64) -> Option<bool> {
         (self.tried.load(SeqCst) >= revision).then(|| self.written.load(SeqCst) >= revision)
     }
-}
 
-impl Scripts {
-    /// From now on a change of the libraries wakes `keeper`, and is answered after [`Scripts::note_kept`].
+    /// From now on a change of the libraries wakes `keeper`, and is answered after [`LibraryKeeping::note_kept`].
     ///
     /// # Panics
     /// If there is a keeper already.
     pub fn keep_by(&self, keeper: Waker) {
-        self.keeping.keeper.set(keeper).expect("a node has one keeper");
+        self.keeper.set(keeper).expect("a node has one keeper");
     }
 
-    /// The latest revision, unless the keeper has tried it. A [dump](Scripts::dump) that is made afterwards has it.
+    /// The latest revision, unless the keeper has tried it. A [dump](crate::Scripts::dump) that is made afterwards has it.
     pub fn unkept_revision(&self) -> Option<u64> {
-        let Keeping { latest, tried, .. } = &self.keeping;
-        Some(latest.load(SeqCst)).filter(|latest| *latest > tried.load(SeqCst))
+        Some(self.latest.load(SeqCst)).filter(|latest| *latest > self.tried.load(SeqCst))
     }
 
     /// Notes how the attempt to write a revision has ended.
     pub fn note_kept(&self, revision: u64, is_written: bool) {
         if is_written {
-            self.keeping.written.store(revision, SeqCst);
+            self.written.store(revision, SeqCst);
         }
-        self.keeping.tried.store(revision, SeqCst);
+        self.tried.store(revision, SeqCst);
     }
 }

@@ -23,6 +23,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 
+pub use keeping::LibraryKeeping;
 pub use node::{ScriptSettings, Scripts};
 pub use registry::ScriptCounts;
 pub use run::{ScriptRun, ScriptStep};

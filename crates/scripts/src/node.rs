@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::keeping::Keeping;
+use crate::keeping::LibraryKeeping;
 use crate::registry::{Registry, ScriptCounts};
 
 /// What scripts may take.
@@ -50,7 +50,8 @@ pub struct Scripts {
     registry: Mutex<Registry>,
     /// Rises when something is taken out of the registry that cores must forget.
     edition: AtomicU64,
-    pub(crate) keeping: Keeping,
+    /// Which changes of the libraries are on the disk.
+    pub keeping: LibraryKeeping,
     numbers: AtomicU64,
     long: Mutex<Vec<Arc<LongScript>>>,
     busy_after_millis: AtomicU64,
@@ -67,7 +68,7 @@ impl Scripts {
             settings,
             registry: Mutex::default(),
             edition: AtomicU64::new(0),
-            keeping: Keeping::default(),
+            keeping: LibraryKeeping::default(),
             numbers: AtomicU64::new(0),
             long: Mutex::default(),
             busy_after_millis: AtomicU64::new(u64::MAX),

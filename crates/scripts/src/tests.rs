@@ -179,7 +179,7 @@ fn libraries_are_replaced_and_restored_as_a_whole() {
 #[test]
 fn a_change_of_libraries_is_answered_when_it_is_kept() {
     let node = node();
-    node.keep_by(std::task::Waker::noop().clone());
+    node.keeping.keep_by(std::task::Waker::noop().clone());
     let run = &mut ScriptRun::new(node.clone());
     let library = b"#!lua name=a\nredis.register_function('f', function() end)";
     let changes: [(_, &[&[u8]], _, _); 4] = [
@@ -190,12 +190,12 @@ fn a_change_of_libraries_is_answered_when_it_is_kept() {
     ];
     for (command, words, is_written, answer) in changes {
         begin(run, command, words);
-        while node.unkept_revision().is_none() {
+        while node.keeping.unkept_revision().is_none() {
             assert_eq!(run.resume(), ScriptStep::Pause);
         }
         assert_eq!(run.resume(), ScriptStep::Pause);
         if let Some(is_written) = is_written {
-            node.note_kept(node.unkept_revision().unwrap(), is_written);
+            node.keeping.note_kept(node.keeping.unkept_revision().unwrap(), is_written);
         }
         assert!(finish(run).starts_with(answer.as_bytes()), "{command:?}");
     }
