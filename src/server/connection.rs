@@ -318,6 +318,7 @@ impl Connection {
             || self.session.has_transaction()
             || self.lists.has_place_in_queue()
             || self.lists.contains(List::Watching)
+            || self.lists.contains(List::AwaitingSync)
             || self.lists.contains(List::Throttled);
         if is_recent || waits || self.session.has_subscribed() {
             return false;

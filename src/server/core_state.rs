@@ -106,7 +106,7 @@ pub(super) struct CoreState {
     pub(super) scratch: Rc<Bump>,
     pub(super) connections: ConnectionTable,
     pub(super) now: Instant,
-    /// Until then requests of clients wait: CLIENT PAUSE.
+    /// Until then requests of clients wait: CLIENT PAUSE, or the queue of the log is full.
     paused_until: Instant,
     /// Counters of connection events.
     pub(super) counters: ConnectionCounters,

@@ -4,15 +4,16 @@
 //! stops instead: the others answer for it, which they would not as long as it is alive.
 
 use std::io;
-use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
+use std::sync::atomic::fence;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::node::Node;
 use super::random_seed;
-use super::shared_journal::{GROUP_BYTES, POISON, QUEUE_BYTES_MAX, SharedJournal};
+use super::shared_journal::{POISON, SharedJournal};
 use crate::config::Fsync;
-use ringlane_journal::{JournalDisk, JournalGroup, JournalRecovery, JournalWriter, SegmentOrigin};
+use ringlane_journal::{JournalDisk, JournalIntake, JournalRecovery, JournalWriter, SegmentOrigin};
 
 mod directory;
 
@@ -39,7 +40,7 @@ pub(super) struct JournalKeeper {
 
 struct Writing {
     writer: JournalWriter<JournalDirectory>,
-    group: JournalGroup,
+    intake: JournalIntake,
     synced_at: Instant,
     /// Bytes since the last snapshot was begun.
     grown_bytes: u64,
@@ -72,7 +73,7 @@ impl JournalKeeper {
         );
         let writing = Writing {
             writer: writer.map_err(|error| directory.refusal(&error))?,
-            group: JournalGroup::default(),
+            intake: shared.intake.lock().expect(POISON).take().expect("it starts once"),
             synced_at: Instant::now(),
             grown_bytes: recovery.bytes(),
         };
@@ -95,7 +96,6 @@ impl JournalKeeper {
             .rotate(snapshot, origin(&self.node))
             .map_err(|error| self.failure(&error))?;
         writing.grown_bytes = 0;
-        self.shared.state().queue.repeat_layout();
         Ok(())
     }
 
@@ -116,51 +116,57 @@ impl JournalKeeper {
 
     /// Why the node has stopped by itself, if it has.
     pub(super) fn fatal_failure(&self) -> Option<String> {
-        let state = self.shared.state();
-        (self.node.config.cluster.is_some() && state.status.failures > 0).then(|| {
+        (self.node.config.cluster.is_some() && self.shared.counted().failures > 0).then(|| {
             let directory = self.shared.config.directory.display();
             format!("stopped since the log in {directory} could not be written: mend the disk, or make room on it")
         })
     }
 
     fn run(&self) {
+        self.shared.writer.get_or_init(std::thread::current);
         let (mut is_holding, mut whole_at) = (false, Instant::now());
+        // Transactions that overlap without end would keep everything from counting, and answers from leaving.
+        let fsync = self.shared.config.fsync;
+        let patience = if fsync == Fsync::Always { Duration::ZERO } else { WRITE_EVERY };
         while !self.node.has_ended() {
-            self.await_work();
             let mut writing = self.writing();
-            let syncs = match self.shared.config.fsync {
-                Fsync::Always => true,
-                Fsync::EverySecond => {
-                    writing.synced_at.elapsed() >= SYNC_EVERY
-                        || writing.writer.unsynced_bytes() >= UNSYNCED_BYTES_MAX
-                }
-                Fsync::No => false,
-            };
-            let _ = self.take_and_write(&mut writing, syncs);
-            if writing.group.has_whole_position() || self.shared.is_failing() {
-                whole_at = Instant::now();
+            let (whole, is_taken) = (writing.writer.whole(), self.take(&mut writing).is_ok());
+            let is_stuck =
+                is_taken && !writing.writer.is_whole() && writing.writer.whole() == whole;
+            whole_at = if is_stuck { whole_at } else { Instant::now() };
+            self.shared.hold(&mut is_holding, is_stuck && whole_at.elapsed() >= patience);
+            if is_taken {
+                let syncs = match fsync {
+                    Fsync::No => false,
+                    _ if writing.writer.unsynced_bytes() >= UNSYNCED_BYTES_MAX => true,
+                    Fsync::Always => !is_stuck,
+                    Fsync::EverySecond => writing.synced_at.elapsed() >= SYNC_EVERY,
+                };
+                let _ = self.write(&mut writing, syncs);
             }
-            // Transactions that overlap without end would keep everything from counting.
-            self.shared.hold(&mut is_holding, whole_at.elapsed() >= WRITE_EVERY);
             self.rewrite_if_due(&mut writing);
+            self.await_work(writing);
         }
     }
 
-    fn await_work(&self) {
-        if self.shared.is_failing() {
-            return std::thread::sleep(RETRY_EVERY);
+    fn await_work(&self, mut writing: MutexGuard<'_, Writing>) {
+        let shared = &self.shared;
+        shared.is_writer_idle.store(true, Release);
+        fence(SeqCst);
+        let has_work = shared.is_urgent(shared.queued_bytes()) && writing.intake.has_next();
+        drop(writing);
+        if shared.is_failing() {
+            std::thread::sleep(RETRY_EVERY);
+        } else if !has_work {
+            std::thread::park_timeout(WRITE_EVERY);
         }
-        let mut state = self.shared.state();
-        if !self.shared.is_urgent(&state) {
-            state.is_writer_idle = true;
-            drop(self.shared.work.wait_timeout(state, WRITE_EVERY).expect(POISON));
-        }
+        shared.is_writer_idle.store(false, Relaxed);
     }
 
     fn rewrite_if_due(&self, writing: &mut Writing) {
         let least = self.shared.config.rewrite_bytes;
         if writing.grown_bytes >= least
-            && writing.grown_bytes >= self.shared.state().status.base_bytes
+            && writing.grown_bytes >= self.shared.counted().base_bytes
             && let Some(snapshots) = self.node.snapshots.as_ref().filter(|it| !it.is_busy())
         {
             writing.grown_bytes = 0;
@@ -173,20 +179,24 @@ impl JournalKeeper {
         self.writing.lock().expect(POISON)
     }
 
-    /// The writer, when all that it has got is synced and ends at a whole position.
+    /// The writer, when all that the cores have handed over is synced and ends at a whole position.
     fn settled(&self) -> Result<MutexGuard<'_, Writing>, Unsettled> {
         let (mut writing, mut is_holding) = (self.writing(), false);
+        let handed = self.shared.queue.handed();
         let is_whole = loop {
-            if let Err(error) = self.take_and_write(&mut writing, false) {
+            if let Err(error) = self.take(&mut writing) {
                 break Err(self.failure(&error));
             }
-            if writing.group.is_whole() || self.node.is_stopping() {
-                break Ok(writing.group.is_whole());
+            let is_whole = writing.writer.is_whole();
+            if writing.intake.position() >= handed && (is_whole || self.node.is_stopping()) {
+                break Ok(is_whole);
             }
             self.shared.hold(&mut is_holding, true);
-            // A core may wait for an earlier position, and has to go on with a transaction.
-            if self.shared.owes_sync() {
-                let _ = self.write(&mut writing, true);
+            // Answers may wait for an earlier position.
+            let is_owed = writing.writer.whole() > writing.writer.synced();
+            let syncs = is_owed && self.shared.config.fsync == Fsync::Always;
+            if let Err(error) = self.write(&mut writing, syncs) {
+                break Err(self.failure(&error));
             }
             std::thread::sleep(SETTLE_EVERY);
         };
@@ -196,26 +206,20 @@ impl JournalKeeper {
         if is_whole { Ok(writing) } else { Err(Unsettled::Stopping) }
     }
 
-    /// Writes what waits, unless what was taken before still cannot be written.
-    fn take_and_write(&self, writing: &mut Writing, syncs: bool) -> io::Result<()> {
+    /// Takes what waits, unless what was taken before still cannot be written.
+    fn take(&self, writing: &mut Writing) -> io::Result<()> {
         if self.shared.is_failing() {
             self.write(writing, true)?;
         }
-        writing.group.shrink_to(4 * GROUP_BYTES);
-        let mut state = self.shared.state();
-        state.is_writer_idle = false;
-        state.queue.take(&mut writing.group);
-        drop(state);
-        let grown = writing.writer.add(&writing.group);
+        let grown = writing.writer.add(&mut writing.intake, self.shared.queue.handed());
         writing.grown_bytes += grown;
-        let mut state = self.shared.state();
-        state.status.bytes += grown;
-        state.status.written_bytes += grown;
-        drop(state);
-        if grown > QUEUE_BYTES_MAX as u64 {
-            self.shared.progress.notify_all();
+        if self.shared.note_taken(writing.intake.position()) {
+            self.wake_cores();
         }
-        self.write(writing, syncs)
+        let mut counted = self.shared.counted();
+        counted.bytes += grown;
+        counted.written_bytes += grown;
+        Ok(())
     }
 
     /// Writes what was taken, and tells the cores how that has ended.
@@ -230,18 +234,20 @@ impl JournalKeeper {
             writing.synced_at = begun;
         }
         let failure = outcome.as_ref().err().map(|error| self.sentence(error));
-        let mut state = self.shared.state();
+        let mut counted = self.shared.counted();
         if is_needed && failure.is_none() {
-            state.status.syncs += 1;
-            state.status.sync_time += begun.elapsed();
+            counted.syncs += 1;
+            counted.sync_time += begun.elapsed();
         }
-        self.shared.synced.store(writing.writer.synced(), Release);
-        let is_news = self.shared.is_failing.swap(failure.is_some(), Relaxed) != failure.is_some();
-        state.status.failures += u64::from(is_news && failure.is_some());
-        state.status.failure.clone_from(&failure);
-        drop(state);
-        if is_needed || is_news {
-            self.shared.progress.notify_all();
+        let has_advanced = self.shared.synced.swap(writer.synced(), SeqCst) < writer.synced();
+        let is_news = self.shared.is_failing.swap(failure.is_some(), Release) != failure.is_some();
+        counted.failures += u64::from(is_news && failure.is_some());
+        counted.failure.clone_from(&failure);
+        drop(counted);
+        for (awaits, bell) in self.shared.awaits_sync.iter().zip(&*self.node.doorbells) {
+            if has_advanced && awaits.swap(false, SeqCst) {
+                bell.ring();
+            }
         }
         if is_news {
             self.announce(failure);
@@ -258,12 +264,16 @@ impl JournalKeeper {
             Some(why) => log::error!(kind = "log"; "{why}: writes are refused until it can"),
             None => log::info!(kind = "log"; "the log can be written again"),
         }
+        self.wake_cores();
+    }
+
+    fn wake_cores(&self) {
         self.node.doorbells[..self.node.config.core_count()].iter().for_each(|bell| bell.ring());
     }
 
     fn note_sizes(&self, base_bytes: u64) {
         let bytes = self.directory.bytes();
-        let status = &mut self.shared.state().status;
+        let status = &mut *self.shared.counted();
         (status.bytes, status.base_bytes) = (bytes, base_bytes);
     }
 

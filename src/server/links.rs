@@ -17,6 +17,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 use crate::latency::LatencyHistogram;
 use crate::server::clock::Clock;
+use crate::server::held_sends::HeldSends;
 use crate::server::net_ring::{NetEvent, NetRing, SendBuffer, SendOutcome, Token, loans};
 use crate::stats::LinkCounters;
 use ringlane_cluster::flow::{Arrivals, Class, Gathering, Sending};
@@ -26,6 +27,7 @@ use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
 
 mod arriving;
+mod holding;
 mod peer_outbox;
 #[cfg(test)]
 mod tests;
@@ -102,6 +104,9 @@ pub(super) struct LinkTable {
     counters: LinkCounters,
     /// How long the timed sends have taken, with their wait for earlier ones.
     queue_times: LatencyHistogram,
+    held: HeldSends,
+    /// No receive is armed.
+    is_paused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -157,6 +162,8 @@ impl LinkTable {
             scratch: Vec::new(),
             counters: LinkCounters::default(),
             queue_times: LatencyHistogram::default(),
+            held: HeldSends::default(),
+            is_paused: false,
         }
     }
 
@@ -391,8 +398,8 @@ impl LinkTable {
                 let Some(index) = self.index(token) else { return };
                 self.link(index).receiving = false;
                 self.list(index);
-                // Without free buffers it is rearmed at the end of the turn.
-                if !matches!(outcome, Err(libc::ENOBUFS)) {
+                // Without free buffers it is rearmed at the end of the turn, after a pause at the end of that.
+                if !matches!(outcome, Err(libc::ENOBUFS | libc::ECANCELED)) {
                     self.end(index);
                 }
             }
@@ -419,7 +426,7 @@ impl LinkTable {
                 }
                 continue;
             }
-            if !link.receiving {
+            if !link.receiving && !self.is_paused {
                 link.receiving = true;
                 net.receive(link.socket.as_raw_fd(), token);
             }
@@ -433,7 +440,10 @@ impl LinkTable {
                     link.in_flight = true;
                     link.sends = link.sends.wrapping_add(1);
                     let output = SendBuffer { buffer, ..SendBuffer::default() };
-                    net.send(link.socket.as_raw_fd(), token, output, 0);
+                    match self.held.until {
+                        None => net.send(link.socket.as_raw_fd(), token, output, 0),
+                        Some(_) => self.held.push(token, output),
+                    }
                 }
             }
             let long_bytes = link.sending.long_bytes();

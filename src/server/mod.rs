@@ -38,6 +38,7 @@ pub mod doorbell;
 mod executor;
 mod gathering;
 mod glommio_fd;
+mod held_sends;
 pub mod host;
 mod http;
 mod journal;

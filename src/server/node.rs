@@ -143,7 +143,10 @@ impl Node {
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             recovered: Recovered::default(),
             scripts: super::scripts::of(&config, clock.unix_micros()),
-            journal: config.journal.as_ref().map(|config| Arc::new(SharedJournal::new(config))),
+            journal: config
+                .journal
+                .as_ref()
+                .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
             stalls: Mutex::default(),

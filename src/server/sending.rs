@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::connection::{Connection, Life, List};
 use super::connection_memory::Charge;
 use super::core_state::{CoreState, spare};
+use super::held_sends::HeldSends;
 use super::net_ring::{NetRing, SEND_BYTES_MAX, SendBuffer, SendOutcome, Token};
 use ringlane_types::time::Instant;
 
@@ -24,9 +25,10 @@ const SENT_IN_ANY_TURN_BYTES: usize = 4 << 10;
 /// How long a turn closes connections: each takes from several microseconds to a good part of a
 /// millisecond, as much as there is to free, and whoever has many can end all of them at once.
 const CLOSING_PER_TURN: Duration = Duration::from_micros(200);
+/// Sends that have waited for the log of writes and start in one turn: the kernel takes some microseconds for each.
+const RELEASED_PER_TURN: usize = 64;
 
 /// Sends the answers of a core's connections.
-#[derive(Default)]
 pub(super) struct Sending {
     /// Long outputs, and their next byte: they leave in several sends, each after the short ones of
     /// its turn.
@@ -35,6 +37,16 @@ pub(super) struct Sending {
     bytes_left: usize,
     /// When the last answer that is not long was sent.
     short_sent: Instant,
+    held: HeldSends,
+    /// Longer outputs are not sent at once. It is 0 while sends are held, so the usual way has no question more.
+    at_once_bytes_max: usize,
+}
+
+impl Default for Sending {
+    fn default() -> Self {
+        let (long, short_sent, held) = Default::default();
+        Self { long, bytes_left: 0, short_sent, held, at_once_bytes_max: SENT_AT_ONCE_BYTES_MAX }
+    }
 }
 
 impl Sending {
@@ -113,13 +125,15 @@ impl Sending {
                     continue;
                 }
                 connection.deferrals = 0;
-                if connection.transport.is_plain() {
+                let has_left = if connection.transport.is_plain() {
                     let output = connection.out.take_to_send();
-                    self.start(connection, output, core.now, net);
+                    self.start(connection, output, core.now, net)
                 } else {
-                    self.start_through_layer(core, index, net);
+                    self.start_through_layer(core, index, net)
+                };
+                if has_left {
+                    core.time_answers(index, bytes);
                 }
-                core.time_answers(index, bytes);
             }
             if let Some(output) = given_up {
                 core.release_output(output);
@@ -148,9 +162,50 @@ impl Sending {
         self.send_long(core, net);
     }
 
-    /// Sends what a connection's layer makes of its answers. If that is nothing the layer is broken.
+    /// Starts sends that have waited for no more than `synced` of the log of writes. Those of this turn wait `until` a
+    /// position, if any.
+    pub(super) fn release(
+        &mut self,
+        synced: u64,
+        until: Option<u64>,
+        core: &mut CoreState,
+        net: &mut NetRing,
+    ) {
+        (self.held.until, self.at_once_bytes_max) = (None, SENT_AT_ONCE_BYTES_MAX);
+        self.bytes_left = TURN_SEND_BYTES_BESIDE_SHORT;
+        let mut sends_left = RELEASED_PER_TURN;
+        while self.bytes_left > 0
+            && sends_left > 0
+            && let Some((token, output)) = self.held.next_cleared(synced)
+        {
+            let (connection, bytes) = (core.connections.at(token.index), output.len());
+            connection.lists.leave(List::AwaitingSync);
+            self.start(connection, output, core.now, net);
+            core.time_answers(token.index, bytes);
+            sends_left -= 1;
+        }
+        if until.is_some() {
+            (self.held.until, self.at_once_bytes_max) = (until, 0);
+        }
+    }
+
+    /// The position of the log that the next send waits for.
+    pub(super) fn awaited(&self) -> Option<u64> {
+        self.held.awaited()
+    }
+
+    /// Closes the connections whose sends wait for more than `synced`.
     #[cold]
-    fn start_through_layer(&mut self, core: &mut CoreState, index: u32, net: &mut NetRing) {
+    pub(super) fn give_up(&mut self, synced: u64, core: &mut CoreState) {
+        while let Some((token, output)) = self.held.last_uncleared(synced) {
+            core.connections.at(token.index).abort();
+            self.sent(core, token, output, SendOutcome::Failed(libc::EIO));
+        }
+    }
+
+    /// Sends what a connection's layer makes of its answers. If that is nothing the layer is broken. False if it is held.
+    #[cold]
+    fn start_through_layer(&mut self, core: &mut CoreState, index: u32, net: &mut NetRing) -> bool {
         let connection = core.connections.at(index);
         let wire = core.spare_outputs.pop().unwrap_or_default();
         let (output, passed) = connection.take_through_layer(wire);
@@ -165,19 +220,21 @@ impl Sending {
         if let Some(answers) = passed {
             core.release_output(answers);
         }
+        self.held.until.is_none()
     }
 
-    /// Sends `output`, or lists it if it is long.
+    /// Sends `output`, or lists it if it is long. False if it is held.
+    #[inline(always)]
     fn start(
         &mut self,
-        connection: &Connection,
+        connection: &mut Connection,
         output: SendBuffer,
         now: Instant,
         net: &mut NetRing,
-    ) {
+    ) -> bool {
         let (fd, token) = (connection.fd(), connection.token);
-        if output.len() > SENT_AT_ONCE_BYTES_MAX {
-            return self.long.push_back((token, output, 0));
+        if output.len() > self.at_once_bytes_max {
+            return self.put_off(connection, output);
         }
         self.short_sent = now;
         self.bytes_left = self.bytes_left.saturating_sub(output.len());
@@ -186,6 +243,20 @@ impl Sending {
         } else {
             net.send_at_once(fd, token, output);
         }
+        true
+    }
+
+    #[cold]
+    fn put_off(&mut self, connection: &mut Connection, output: SendBuffer) -> bool {
+        if self.held.until.is_none() {
+            self.long.push_back((connection.token, output, 0));
+            return true;
+        }
+        assert!(connection.lists.enter(List::AwaitingSync), "one send at a time");
+        // A layer has had its work with it.
+        self.bytes_left = self.bytes_left.saturating_sub(output.len());
+        self.held.push(connection.token, output);
+        false
     }
 
     /// Starts or continues long sends in turn: at least one, however much the short ones were.

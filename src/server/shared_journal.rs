@@ -1,91 +1,92 @@
 //! The log of writes: what the cores share with the thread that writes it.
 //!
-//! A core appends the records of each turn to one queue, and no core touches the disk. The writer takes all that
-//! waits, writes it with one call and syncs it with another, so the longer a sync takes, the more writes share it.
-//! `journal.rs` is that thread's side; what a core does is in `worker/journaling.rs`,
-//! the replay in `snapshots/replaying.rs`.
+//! A core hands over the records of each turn through a lane of its own, and takes no lock and touches no disk for it.
+//! The writer takes all that waits, writes it with one call and syncs it with another, so the longer a sync takes, the
+//! more writes share it. `journal.rs` is that thread's side; what a core does is in `worker/journaling.rs`, the replay
+//! in `snapshots/replaying.rs`.
 //!
-//! A core waits for the writer in two cases: the queue is full, or it has answers that may tell of changes that are
-//! not synced yet, under `--fsync always`. Which core has made these changes does not matter.
-//!
-//! Refused: going on with further requests meanwhile, for which each answer would have to carry a position.
+//! Neither waits for the other. Whoever is about to sleep says so and looks once more, and the other one wakes it.
 
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, fence};
+use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::thread::Thread;
 
 use crate::config::{Fsync, JournalConfig};
 use crate::stats::persistence::JournalStatus;
-use ringlane_journal::{JournalQueue, JournalTurn};
+use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 
-/// Bytes in the queue beyond which cores wait.
-pub(super) const QUEUE_BYTES_MAX: usize = 32 << 20;
+/// Bytes in the queue beyond which cores take no requests.
+const QUEUE_BYTES_MAX: u64 = 32 << 20;
 /// Bytes in the queue for which the writer is woken before its time.
-pub(super) const GROUP_BYTES: usize = 512 << 10;
+const GROUP_BYTES: u64 = 512 << 10;
+/// Bytes of the rings of all lanes while the writer keeps up, and the least of one.
+const RINGS_BYTES: usize = 4 << 20;
+const RING_BYTES_MIN: usize = 512 << 10;
 pub(super) const POISON: &str = "a panic ends the process";
 
 /// What all threads of a node know of its journal.
 #[derive(Debug)]
 pub(super) struct SharedJournal {
     pub(super) config: JournalConfig,
-    state: Mutex<State>,
-    /// Wakes the writer.
-    pub(super) work: Condvar,
-    /// Wakes the cores that wait for it.
-    pub(super) progress: Condvar,
-    /// Positions: up to which answers may tell of changes, and up to which these are safe. Changed under the lock.
-    promised: AtomicU64,
+    pub(super) queue: JournalQueue,
+    /// Its other end, until the writer starts.
+    pub(super) intake: Mutex<Option<JournalIntake>>,
+    /// What the writer has counted. A core looks at it only for statistics.
+    counted: Mutex<JournalStatus>,
+    pub(super) writer: OnceLock<Thread>,
+    /// The writer sleeps until it is woken or its time has come.
+    pub(super) is_writer_idle: AtomicBool,
+    /// For each core, whether it wants to be woken after the next sync.
+    pub(super) awaits_sync: Box<[AtomicBool]>,
+    /// Positions: up to which the writer has taken the queue, and up to which changes are safe.
+    taken: AtomicU64,
     pub(super) synced: AtomicU64,
-    /// The last attempt to write has failed. Changed under the lock.
+    /// The last attempt to write has failed.
     pub(super) is_failing: AtomicBool,
+    is_full: AtomicBool,
+    /// How often it has become so.
+    delays: AtomicU64,
     /// How many wait for a position at which no transaction is half logged.
     holders: AtomicU32,
 }
 
-/// What is changed under the lock.
-#[derive(Debug, Default)]
-pub(super) struct State {
-    pub(super) queue: JournalQueue,
-    pub(super) status: JournalStatus,
-    /// The writer sleeps until it is woken or its time has come.
-    pub(super) is_writer_idle: bool,
-}
-
-/// Whether answers may leave.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Clearance {
-    /// They may.
-    Now,
-    /// Not in this turn: a transaction has to end first.
-    Later,
-    /// They may tell of changes up to this position, which cannot be synced.
-    Failed(u64),
-}
-
 impl SharedJournal {
     /// One that nothing has been appended to.
-    pub(super) fn new(config: &JournalConfig) -> Self {
+    pub(super) fn new(config: &JournalConfig, cores: usize) -> Self {
+        let (queue, intake) = JournalQueue::new((RINGS_BYTES / cores).max(RING_BYTES_MIN));
         Self {
             config: config.clone(),
-            state: Mutex::default(),
-            work: Condvar::new(),
-            progress: Condvar::new(),
-            promised: AtomicU64::new(0),
+            queue,
+            intake: Mutex::new(Some(intake)),
+            counted: Mutex::default(),
+            writer: OnceLock::new(),
+            is_writer_idle: AtomicBool::new(false),
+            awaits_sync: (0..cores).map(|_| AtomicBool::new(false)).collect(),
+            taken: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             is_failing: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
+            delays: AtomicU64::new(0),
             holders: AtomicU32::new(0),
         }
     }
 
     /// Its state now.
     pub(super) fn status(&self) -> JournalStatus {
-        let state = self.state();
-        JournalStatus { queued_bytes: state.queue.bytes() as u64, ..state.status.clone() }
+        let (queued_bytes, delays) = (self.queued_bytes(), self.delays.load(Relaxed));
+        JournalStatus { queued_bytes, delays, ..self.counted().clone() }
     }
 
     /// Whether writes have to be refused.
     pub(super) fn is_failing(&self) -> bool {
-        self.is_failing.load(Relaxed)
+        self.is_failing.load(Acquire)
+    }
+
+    /// Whether requests have to wait. While the disk fails the queue may grow further, by what is no write of a
+    /// client: an expiry, an eviction or a lease for each item at most.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full.load(Relaxed) && !self.is_failing()
     }
 
     /// Whether transactions have to wait before they take locks.
@@ -102,52 +103,43 @@ impl SharedJournal {
         }
     }
 
-    /// Appends a turn, and waits while the queue is full. While the disk fails it may grow further, by what is no
-    /// write of a client: an expiry, an eviction or a lease for each item at most.
-    pub(super) fn append(&self, turn: &JournalTurn<'_>) {
-        let mut state = self.state();
-        state.queue.append(turn);
-        self.promised.store(state.queue.promised(), Release);
-        if self.is_urgent(&state) && std::mem::take(&mut state.is_writer_idle) {
-            self.work.notify_one();
+    /// Appends a turn of the core that has `lane`.
+    pub(super) fn append(&self, lane: &mut JournalLane, turn: &JournalTurn<'_>) {
+        let queued = self.queue.append(lane, turn).saturating_sub(self.taken.load(Relaxed));
+        if queued > QUEUE_BYTES_MAX && !self.is_full.swap(true, Relaxed) {
+            self.delays.fetch_add(1, Relaxed);
         }
-        let is_full =
-            |state: &mut State| state.queue.bytes() > QUEUE_BYTES_MAX && !self.is_failing();
-        if is_full(&mut state) {
-            state.status.delays += 1;
-            drop(self.progress.wait_while(state, is_full).expect(POISON));
+        if self.is_urgent(queued) {
+            fence(SeqCst);
+            if self.is_writer_idle.load(Relaxed) && self.is_writer_idle.swap(false, Acquire) {
+                self.writer.get().expect("it has been awake").unpark();
+            }
         }
     }
 
-    /// Whether answers may have to wait.
-    #[inline]
-    pub(super) fn owes_sync(&self) -> bool {
-        self.config.fsync == Fsync::Always
-            && self.promised.load(Acquire) > self.synced.load(Acquire)
+    /// Has `core` be woken after the next sync. Returns the position up to which all is synced already.
+    pub(super) fn await_sync(&self, core: usize) -> u64 {
+        self.awaits_sync[core].store(true, SeqCst);
+        self.synced.load(SeqCst)
     }
 
-    /// Waits until all that answers may tell of is synced, if that depends on the disk only.
-    pub(super) fn await_sync(&self, is_holding: &mut bool) -> Clearance {
-        let state = self.state();
-        let promised = state.queue.promised();
-        let is_open = state.queue.whole() < promised && !self.is_failing();
-        self.hold(is_holding, is_open);
-        if is_open {
-            return Clearance::Later;
-        }
-        let is_behind = || self.synced.load(Relaxed) < promised;
-        let state = self.progress.wait_while(state, |_| is_behind() && !self.is_failing());
-        let state = state.expect(POISON);
-        if is_behind() { Clearance::Failed(state.queue.promised()) } else { Clearance::Now }
+    /// The writer has taken all up to `position`. True if the queue was full and no longer is.
+    pub(super) fn note_taken(&self, position: u64) -> bool {
+        self.taken.store(position, Relaxed);
+        self.queued_bytes() <= QUEUE_BYTES_MAX && self.is_full.swap(false, Relaxed)
     }
 
-    /// Whether the writer is not to wait for more.
-    pub(super) fn is_urgent(&self, state: &State) -> bool {
-        let bytes = state.queue.bytes();
-        bytes >= GROUP_BYTES || bytes > 0 && self.config.fsync == Fsync::Always
+    /// Bytes that wait for the writer.
+    pub(super) fn queued_bytes(&self) -> u64 {
+        self.queue.handed().saturating_sub(self.taken.load(Relaxed))
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect(POISON)
+    /// Whether the writer is not to wait for more than this.
+    pub(super) fn is_urgent(&self, queued_bytes: u64) -> bool {
+        queued_bytes >= GROUP_BYTES || self.config.fsync == Fsync::Always
+    }
+
+    pub(super) fn counted(&self) -> MutexGuard<'_, JournalStatus> {
+        self.counted.lock().expect(POISON)
     }
 }

@@ -28,7 +28,6 @@ use super::outbound::Outbound;
 use super::prefault::Prefaulter;
 use super::quota::QuotaShare;
 use super::sending::Sending;
-use super::shared_journal::Clearance;
 use super::snapshots::CoreSnapshots;
 use crate::config::{ListenerKind, ListenerReach};
 use crate::latency::StallCause;
@@ -182,7 +181,7 @@ impl Worker {
         let core = &mut self.core;
         core.begin_turn(core.node.clock.now_with_micros());
         Rc::get_mut(&mut core.scratch).expect("borrowed within a turn only").reset();
-        self.journal.iter().for_each(|journal| journal.instruct(core));
+        self.journal.iter_mut().for_each(|journal| journal.instruct(core));
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
         core.end_part(StallCause::Tls);
         let mut events = mem::take(&mut self.events);
@@ -272,16 +271,13 @@ impl Worker {
         }
         self.police();
         self.core.tell_watchers();
-        let clearance = self.clearance();
-        if clearance == Clearance::Later {
-            return true;
-        }
         self.sending.send(&mut self.core, &mut self.net);
         more |= self.core.tell_watchers_late();
-        if let Some(cluster) = self.cluster.as_mut().filter(|_| clearance == Clearance::Now) {
+        if let Some(cluster) = &mut self.cluster {
             cluster.links.set_forward_room(self.core.engine.forward_room());
             more |= cluster.flush(&mut self.net, &mut self.mesh);
         }
+        more |= self.await_journal();
         more |= self.core.has_ready() || self.sending.has_long() || self.core.is_held_back();
         if !self.heartbeat_armed {
             let millis = self.heartbeat_millis();
@@ -577,9 +573,8 @@ impl Worker {
     /// done.
     fn wind_down(&mut self) -> bool {
         self.core.close_all(self.core.node.stopping_for() > Duration::from_secs(3));
-        if self.clearance() != Clearance::Later {
-            self.sending.send(&mut self.core, &mut self.net);
-        }
+        self.sending.send(&mut self.core, &mut self.net);
+        self.await_journal();
         let is_late = self.core.node.stopping_for() > Duration::from_secs(4);
         // A collection that a long command has changed in part could not be saved.
         (self.core.connections.count() == 0 && !self.core.engine.has_locks() || is_late)

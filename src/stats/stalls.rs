@@ -87,7 +87,7 @@ fn advice(cause: StallCause) -> &'static str {
             "Expiry, reclaiming memory, or the look at all connections, which grows with their number."
         }
         StallCause::Notifications => "Messages or changes for many subscribers: see PUBSUB NUMPAT.",
-        StallCause::Log => "The disk of --log-dir is slow: use a faster one, or --fsync everysec.",
+        StallCause::Log => "Long values or whole collections were copied for the log of writes.",
         StallCause::Tls => {
             "TLS handshakes: have clients keep their connections, and prefer ECDSA to RSA."
         }

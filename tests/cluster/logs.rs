@@ -1,7 +1,9 @@
-//! Nodes that log their writes under `--fsync always`: all lose their power, or some disks are slow or fail.
+//! Nodes that log their writes: all lose their power, or some disks are slow or fail.
 
+use std::net::TcpStream;
 use std::path::PathBuf;
 
+use crate::live::{Client, http};
 use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
 use crate::restarts::{KEYS, change, expect, expect_changed, set, strict};
 use crate::scripts::run;
@@ -9,7 +11,7 @@ use crate::steered_disk::SteeredDisk;
 use crate::transactions::say;
 
 /// Three nodes with three copies of all keys, and their disks.
-fn cluster(name: &str) -> Option<(Cluster, Vec<SteeredDisk>)> {
+fn cluster(name: &str, fsync: &str) -> Option<(Cluster, Vec<SteeredDisk>)> {
     let root = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("logs-{name}"));
     let _ = std::fs::remove_dir_all(&root);
     let disks: Vec<_> = (0..3).map(|at| SteeredDisk::new(root.join(at.to_string()))).collect();
@@ -18,7 +20,7 @@ fn cluster(name: &str) -> Option<(Cluster, Vec<SteeredDisk>)> {
     let node = |at: usize| {
         let (data, prefix) =
             (format!("--log-dir={}", disks[at].data().display()), disks[at].prefix());
-        let mut flags = strict(&["-m", "64", "-t", "1", "--fsync", "always", &data]);
+        let mut flags = strict(&["-m", "64", "-t", "1", "--fsync", fsync, &data]);
         flags.extend(["--scripts", "on"]);
         flags.extend(join.iter().map(String::as_str));
         Node::new_at(
@@ -43,7 +45,7 @@ fn cut_power(cluster: &mut Cluster, disks: &[SteeredDisk]) {
 
 #[test]
 fn a_cluster_that_loses_its_power_has_all_acknowledged_writes_deletions_and_flushes() {
-    let Some((mut cluster, disks)) = cluster("power") else { return };
+    let Some((mut cluster, disks)) = cluster("power", "always") else { return };
     // One has a snapshot of the old values.
     let mut client = cluster.nodes[1].client();
     client.send(b"*1\r\n$4\r\nSAVE\r\n");
@@ -65,7 +67,7 @@ fn a_cluster_that_loses_its_power_has_all_acknowledged_writes_deletions_and_flus
 
 #[test]
 fn the_log_has_long_scripts_whole_and_nothing_of_their_trials() {
-    let Some((mut cluster, disks)) = cluster("scripts") else { return };
+    let Some((mut cluster, disks)) = cluster("scripts", "always") else { return };
     // It makes up keys, so each call is tried and undone before it counts.
     let script = "local n = redis.call('incr', KEYS[1])
         for i = 1, 700 do redis.call('rpush', KEYS[1] .. 'list', i) end
@@ -81,8 +83,33 @@ fn the_log_has_long_scripts_whole_and_nothing_of_their_trials() {
 }
 
 #[test]
+fn a_replica_whose_queue_is_full_receives_nothing_until_its_disk_goes_on() {
+    let Some((cluster, disks)) = cluster("queue", "everysec") else { return };
+    disks[2].steer("slow", true);
+    wait_for("its sync", || disks[2].0.join("waiting").exists());
+    let queued = || {
+        let mut admin = Client::new(TcpStream::connect(cluster.nodes[2].admin_address()).unwrap());
+        let page = String::from_utf8(http::ask(&mut admin, "GET /metrics", "", b"").body).unwrap();
+        let value = page.lines().find_map(|line| line.strip_prefix("ringlane_log_queued_bytes "));
+        value.expect("it has a log").parse::<u64>().expect("a number")
+    };
+    let mut client = cluster.nodes[0].client();
+    let mut store = || (0..5).for_each(|_| _ = client.try_store("long", &[7; 500_000]));
+    wait_for("a full queue", || {
+        store();
+        queued() > 32 << 20
+    });
+    (0..6).for_each(|_| store());
+    assert!(queued() < 40 << 20, "{}", queued());
+    disks[2].steer("slow", false);
+    wait_for("its links", || cluster.nodes[2].client().ask("set key:0 0 0 3\r\nnew") == "STORED");
+    drop(cluster);
+    disks.iter().for_each(|disk| std::fs::remove_dir_all(disk.data()).expect("it is large"));
+}
+
+#[test]
 fn a_replica_acknowledges_only_what_is_synced_and_stops_when_its_disk_fails() {
-    let Some((mut cluster, disks)) = cluster("disks") else { return };
+    let Some((mut cluster, disks)) = cluster("disks", "always") else { return };
     let try_set = |node: &Node| node.client().ask("set key:0 0 0 3\r\nnew");
     disks[1..].iter().for_each(|disk| disk.steer("slow", true));
     assert!(try_set(&cluster.nodes[0]).starts_with("SERVER_ERROR"), "only one node has synced it");

@@ -284,22 +284,69 @@ fn with_always_no_core_tells_of_a_write_before_it_is_synced() {
         client.send(format!("set key{key} 0 0 1\r\nx\r\n").as_bytes());
         server.wait_for("the sync", |_| scene.file("waiting").exists());
         std::thread::sleep(Duration::from_millis(40));
-        client.socket().set_nonblocking(true).expect("it is open");
-        assert_eq!(
-            client.socket().peek(&mut [0]).map_err(|it| it.kind()),
-            Err(ErrorKind::WouldBlock)
-        );
-        client.socket().set_nonblocking(false).expect("it is open");
+        assert!(is_waiting(&mut client));
         scene.0.steer("slow", false);
         assert_eq!(client.line(), "STORED");
         scene.0.steer("waiting", false);
     }
 }
 
+/// Whether a client has been sent nothing.
+fn is_waiting(client: &mut Client) -> bool {
+    client.socket().set_nonblocking(true).expect("it is open");
+    let peeked = client.socket().peek(&mut [0]).map_err(|it| it.kind());
+    client.socket().set_nonblocking(false).expect("it is open");
+    peeked == Err(ErrorKind::WouldBlock)
+}
+
+/// A figure of the admin port, for which every core has to take a turn.
+fn metric(admin: u16, name: &str) -> f64 {
+    let body = http::ask(&mut connect(admin), "GET /metrics", "", b"").body;
+    let text = String::from_utf8_lossy(&body);
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("no {name} in {text}"))
+}
+
+#[test]
+fn cores_go_on_during_a_sync_and_hold_all_answers_in_their_order() {
+    let (scene, admin) = (Scene::new("log-going-on"), live::free_port());
+    let flags = ["--admin", &format!("127.0.0.1:{admin}"), "--idle-timeout", "2"];
+    let server = scene.start("always", &flags);
+    converse(&server, &[("SET first 1", "+OK")]);
+    scene.0.steer("slow", true);
+    // More than one turn sends at once. Each writes once more while its first answer is held.
+    let mut clients = Vec::new();
+    for round in 1..3 {
+        for number in 0..200 {
+            clients.extend((round == 1).then(|| server.connect()));
+            assert!(send(
+                &mut clients[number],
+                &[&format!("SET key{round}:{number} v"), &format!("INCR n{number}")]
+            ));
+        }
+        server.wait_for("the writes", |_| {
+            metric(admin, "ringlane_items") == f64::from(201 + 200 * round)
+        });
+    }
+    let mut reader = server.connect();
+    assert!(send(&mut reader, &["GET key2:199"]));
+    // They are not idle.
+    std::thread::sleep(Duration::from_millis(3500));
+    assert!(is_waiting(&mut reader) && clients.iter_mut().all(is_waiting));
+    scene.0.steer("slow", false);
+    for client in &mut clients {
+        assert_eq!([(); 4].map(|()| client.line()), ["+OK", ":1", "+OK", ":2"]);
+    }
+    assert_eq!([reader.line(), reader.line()], ["$1", "v"]);
+    scene.cut_power(server);
+    converse(&scene.start("always", &[]), &[("DBSIZE", ":601")]);
+}
+
 #[test]
 fn everysec_syncs_by_itself_and_a_slow_disk_holds_clients_back() {
-    let scene = Scene::new("log-pressure");
-    let server = scene.start("everysec", &["--log-rewrite-size", "1GiB"]);
+    let (scene, admin) = (Scene::new("log-pressure"), live::free_port());
+    let flags = ["--log-rewrite-size", "1GiB", "--admin", &format!("127.0.0.1:{admin}")];
+    let server = scene.start("everysec", &flags);
     scene.0.steer("slow", true);
     let (mut client, stored) = (server.connect(), AtomicU64::new(0));
     std::thread::scope(|scope| {
@@ -311,6 +358,8 @@ fn everysec_syncs_by_itself_and_a_slow_disk_holds_clients_back() {
         });
         server
             .wait_for("the sync", |_| scene.file("waiting").exists() && stored.load(Relaxed) > 30);
+        // The cores go on with their turns.
+        server.wait_for("a full queue", |_| metric(admin, "ringlane_log_delays_total") > 0.0);
         std::thread::sleep(Duration::from_secs(1));
         let count = stored.load(Relaxed);
         scene.0.steer("slow", false);

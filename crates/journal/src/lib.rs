@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! shard -> records -> JournalQueue -> JournalWriter -> segments -> JournalRecovery -> JournalReplay -> shards
-//!          of a turn  of all cores    batches          on a JournalDisk
+//!          of a turn  a lane per core batches          on a JournalDisk
 //! ```
 //!
-//! Each core writes the records of its own shard, and appends those of a turn to one queue. So one sync serves all
-//! cores, and a crash cuts all of them at the same point. A position at which no transaction is half logged is
+//! Each core writes the records of its own shard into a lane of its own, and the writer merges the lanes. So one sync
+//! serves all cores, and a crash cuts all of them at the same point. A position at which no transaction is half logged is
 //! *whole*; replay ends at the last whole position that has reached the disk.
 //!
 //! Each snapshot begins a segment. Replay starts with the segment of the snapshot that was loaded, which may hold
@@ -28,7 +28,7 @@ mod segment;
 mod writer;
 
 pub use fault::JournalFault;
-pub use queue::{JournalGroup, JournalQueue, JournalTurn};
+pub use queue::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 pub use record::{Amendment, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState};
 pub use recovery::{JournalBase, JournalRecovery};
 pub use replay::JournalReplay;

@@ -1,11 +1,24 @@
-//! The records of all cores on their way to the writer, in the order in which they were handed over.
+//! The records of all cores on their way to the writer, without a lock.
 //!
-//! A position counts the bytes that this process has appended. A core appends the records of a turn before anything
-//! of that turn leaves it, so whatever follows from a change, on any core, comes behind it.
+//! A position counts the bytes that this process has handed over. A core draws the position of a turn from one counter,
+//! and copies the turn into a ring that only the writer shares with it; the writer merges the rings by position. A core
+//! does so before anything of that turn leaves it, so whatever follows from a change, on any core, comes behind it.
+//!
+//! A core whose ring has no room begins another one, so it never waits here. Whoever has the queue bounds it, by
+//! letting no more requests in.
 
-use std::mem;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::sync::atomic::{AtomicU64, fence};
+use std::sync::mpsc::{self, Receiver, Sender};
+
+use ringlane_types::wire::{CodecError, Reader, SliceWriter, Writer};
+use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::{JournalLayout, JournalRecord};
+
+const TICKET_BYTES: usize = 8 + 8 + 4 + 1;
 
 /// What a core hands over after a turn.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,95 +37,220 @@ pub struct JournalTurn<'b> {
     pub is_promised: bool,
 }
 
-/// Records that wait for the writer.
-#[derive(Debug, Default)]
+/// What all cores share. Each turn that has records writes to it, so it has its cache lines to itself.
+#[derive(Debug)]
+#[repr(align(128))]
 pub struct JournalQueue {
-    bytes: Vec<u8>,
-    /// The position of the first of them.
-    start: u64,
-    whole: u64,
-    promised: u64,
-    /// Transactions that are logged in part.
-    open: i32,
-    /// That of the first core.
-    layout: Option<JournalLayout>,
+    handed: AtomicU64,
+    promised: AtomicU64,
+    ring_bytes: usize,
+    new_rings: Sender<Consumer<u8>>,
 }
 
-/// What the writer takes at once.
+/// One core's way into the queue.
 #[derive(Debug, Default)]
-pub struct JournalGroup {
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) start: u64,
-    /// The last whole position, which may be before them.
-    pub(crate) whole: u64,
+pub struct JournalLane {
+    ring: Option<Producer<u8>>,
+    /// What precedes the records of a turn.
+    opening: Vec<u8>,
+}
+
+/// The writer's end of all lanes.
+#[derive(Debug)]
+pub struct JournalIntake {
+    new_rings: Receiver<Consumer<u8>>,
+    rings: Vec<Ring>,
+    position: u64,
+}
+
+#[derive(Debug)]
+struct Ring {
+    bytes: Consumer<u8>,
+    /// That of its next turn, once it has been read.
+    next: Option<Ticket>,
+}
+
+/// What the writer has to know of a turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    start: u64,
+    bytes: u64,
+    pub(crate) opened: i32,
+    /// Its second record is the layout of the first core.
+    pub(crate) has_layout: bool,
 }
 
 impl JournalQueue {
-    /// Appends a turn.
-    pub fn append(&mut self, turn: &JournalTurn<'_>) {
-        let JournalTurn { core, next_version, .. } = *turn;
-        JournalRecord::Turn { core, next_version }.put(&mut self.bytes);
-        if let Some(layout) = turn.layout {
-            JournalRecord::Layout(*layout).put(&mut self.bytes);
-            self.layout = if core == 0 { Some(*layout) } else { self.layout };
-        }
-        self.bytes.extend_from_slice(turn.records);
-        self.open += turn.opened;
-        assert!(self.open >= 0, "a transaction is handed over before it goes on to another core");
-        let end = self.start + self.bytes.len() as u64;
-        if self.open == 0 {
-            self.whole = end;
-        }
-        if turn.is_promised {
-            self.promised = end;
-        }
+    /// An empty one whose lanes have rings of this length, and its other end.
+    pub fn new(ring_bytes: usize) -> (Self, JournalIntake) {
+        let ((new_rings, arriving), (handed, promised)) = (mpsc::channel(), Default::default());
+        let intake = JournalIntake { new_rings: arriving, rings: Vec::new(), position: 0 };
+        (Self { handed, promised, ring_bytes, new_rings }, intake)
     }
 
-    /// Bytes that wait.
-    pub fn bytes(&self) -> usize {
-        self.bytes.len()
+    /// Appends a turn. Returns the position of its end.
+    pub fn append(&self, lane: &mut JournalLane, turn: &JournalTurn<'_>) -> u64 {
+        let JournalTurn { core, next_version, records, layout, opened, is_promised } = *turn;
+        let JournalLane { ring, opening } = lane;
+        opening.resize(TICKET_BYTES, 0);
+        JournalRecord::Turn { core, next_version }.put(opening);
+        layout.into_iter().for_each(|layout| JournalRecord::Layout(*layout).put(opening));
+        let ring = self.room(ring, opening.len() + records.len());
+        let bytes = (opening.len() - TICKET_BYTES + records.len()) as u64;
+        let start = self.handed.fetch_add(bytes, AcqRel);
+        let has_layout = core == 0 && layout.is_some();
+        Ticket { start, bytes, opened, has_layout }.write(&mut opening[..TICKET_BYTES]);
+        for part in [&opening[..], records] {
+            ring.push_entire_slice(part).expect("it has room");
+        }
+        if is_promised {
+            self.promised.fetch_max(start + bytes, AcqRel);
+        }
+        start + bytes
+    }
+
+    /// The position of the end of all turns. The last ones may still be on their way into their lanes.
+    pub fn handed(&self) -> u64 {
+        self.handed.load(Acquire)
     }
 
     /// The position up to which answers may tell of changes.
     pub fn promised(&self) -> u64 {
-        self.promised
+        self.promised.load(Acquire)
     }
 
-    /// The last position at which no transaction was half logged.
-    pub fn whole(&self) -> u64 {
-        self.whole
-    }
-
-    /// Moves all that waits into `group`, whose buffer it uses next.
-    pub fn take(&mut self, group: &mut JournalGroup) {
-        group.bytes.clear();
-        mem::swap(&mut self.bytes, &mut group.bytes);
-        (group.start, group.whole) = (self.start, self.whole);
-        self.start += group.bytes.len() as u64;
-    }
-
-    /// Appends the layout again, for a segment that begins with the next group and may outlast those before it.
-    pub fn repeat_layout(&mut self) {
-        if let Some(layout) = self.layout {
-            self.append(&JournalTurn { layout: Some(&layout), ..JournalTurn::default() });
-        }
+    /// A ring with room for `bytes`. One that was made for a long turn is not used again.
+    fn room<'r>(&self, ring: &'r mut Option<Producer<u8>>, bytes: usize) -> &'r mut Producer<u8> {
+        ring.take_if(|it| it.slots() < bytes || it.buffer().capacity() > self.ring_bytes);
+        ring.get_or_insert_with(|| {
+            let (producer, consumer) = RingBuffer::new(self.ring_bytes.max(bytes));
+            // Without a writer the process is about to end.
+            let _ = self.new_rings.send(consumer);
+            producer
+        })
     }
 }
 
-impl JournalGroup {
-    /// Whether it ends at a whole position.
-    pub fn is_whole(&self) -> bool {
-        self.whole == self.start + self.bytes.len() as u64
+impl JournalIntake {
+    /// The position up to which it has taken all turns.
+    pub fn position(&self) -> u64 {
+        self.position
     }
 
-    /// Whether it has brought a whole position, or ends at one.
-    pub fn has_whole_position(&self) -> bool {
-        self.whole > self.start || self.is_whole()
+    /// Whether the next turn has arrived.
+    pub fn has_next(&mut self) -> bool {
+        self.renew_rings();
+        self.rings.iter_mut().any(|ring| ring.arrived().is_some_and(|it| it.start == self.position))
     }
 
-    /// Empties it, and gives back the memory that it has beyond `bytes`.
-    pub fn shrink_to(&mut self, bytes: usize) {
-        self.bytes.clear();
-        self.bytes.shrink_to(bytes);
+    /// Shows the turns that begin before `end` in their order, each in two parts, up to one that has not arrived.
+    pub(crate) fn take(&mut self, end: u64, mut show: impl FnMut(Ticket, [&[u8]; 2])) {
+        self.renew_rings();
+        let rank = |(at, ring): (usize, &mut Ring)| Some(Reverse((ring.arrived()?.start, at)));
+        let mut ranks: BinaryHeap<_> = self.rings.iter_mut().enumerate().filter_map(rank).collect();
+        while let Some(Reverse((start, at))) = ranks.pop()
+            && start == self.position
+            && start < end
+        {
+            let ring = &mut self.rings[at];
+            let ticket = ring.next.take().expect("it has arrived");
+            let chunk = ring.bytes.read_chunk(ticket.bytes as usize).expect("it has arrived");
+            show(ticket, chunk.as_slices().into());
+            chunk.commit_all();
+            self.position += ticket.bytes;
+            ranks.extend(rank((at, ring)));
+        }
+    }
+
+    fn renew_rings(&mut self) {
+        self.rings.retain(|ring| !ring.has_ended());
+        self.rings.extend(self.new_rings.try_iter().map(|bytes| Ring { bytes, next: None }));
+    }
+}
+
+impl Ring {
+    /// The ticket of its next turn, if all of that is there.
+    fn arrived(&mut self) -> Option<Ticket> {
+        if self.next.is_none() {
+            let mut bytes = [0; TICKET_BYTES];
+            self.bytes.pop_entire_slice(&mut bytes).ok()?;
+            self.next = Some(Ticket::read(&bytes).expect("it has its length"));
+        }
+        self.next.filter(|ticket| ticket.bytes <= self.bytes.slots() as u64)
+    }
+
+    fn has_ended(&self) -> bool {
+        let is_abandoned = self.bytes.is_abandoned();
+        // What was written before it was abandoned has to be seen.
+        fence(Acquire);
+        is_abandoned && self.bytes.is_empty()
+    }
+}
+
+impl Ticket {
+    fn write(&self, bytes: &mut [u8]) {
+        let mut out = SliceWriter::new(bytes);
+        out.put_u64(self.start);
+        out.put_u64(self.bytes);
+        out.put_u32(self.opened as u32);
+        out.put_u8(self.has_layout.into());
+        out.finish();
+    }
+
+    fn read(bytes: &[u8]) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(bytes);
+        let (start, bytes) = (reader.u64()?, reader.u64()?);
+        Ok(Self { start, bytes, opened: reader.u32()? as i32, has_layout: reader.u8()? != 0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The last byte of each turn that is taken.
+    fn take(intake: &mut JournalIntake, end: u64) -> Vec<u8> {
+        let mut taken = Vec::new();
+        intake.take(end, |_, parts| taken.extend(parts.concat().last()));
+        taken
+    }
+
+    fn turn(records: &[u8]) -> JournalTurn<'_> {
+        JournalTurn { records, ..JournalTurn::default() }
+    }
+
+    #[test]
+    fn turns_come_in_their_order_from_any_lanes_and_full_rings_are_left_behind() {
+        let (queue, mut intake) = JournalQueue::new(200);
+        let (mut lanes, mut taken) = (<[JournalLane; 3]>::default(), Vec::new());
+        for number in 0..=255 {
+            let (lane, bytes) =
+                (usize::from(number) * 5 / 7 % 3, 1 + usize::from(number) * 37 % 230);
+            queue.append(&mut lanes[lane], &turn(&vec![number; bytes]));
+            if number % 23 > 9 {
+                taken.extend(take(&mut intake, queue.handed()));
+            }
+        }
+        taken.extend(take(&mut intake, queue.handed()));
+        assert_eq!(taken, (0..=255).collect::<Vec<u8>>());
+        assert!(!intake.has_next() && intake.rings.len() == lanes.len());
+    }
+
+    #[test]
+    fn nothing_overtakes_a_turn_that_has_its_position_and_has_not_arrived() {
+        let ((queue, mut intake), mut lane) = (JournalQueue::new(200), JournalLane::default());
+        queue.append(&mut lane, &turn(&[1]));
+        let start = queue.handed.fetch_add(2, AcqRel);
+        queue.append(&mut lane, &turn(&[3]));
+        let (mut slow, mut ticket) = (None, [0; TICKET_BYTES]);
+        Ticket { start, bytes: 2, opened: 0, has_layout: false }.write(&mut ticket);
+        assert_eq!(take(&mut intake, u64::MAX), [1]);
+        for part in [&ticket[..], &[2], &[2]] {
+            assert!(!intake.has_next() && take(&mut intake, u64::MAX).is_empty());
+            queue.room(&mut slow, part.len()).push_entire_slice(part).unwrap();
+        }
+        assert!(intake.has_next());
+        assert_eq!(take(&mut intake, start + 2), [2]);
+        assert_eq!(take(&mut intake, u64::MAX), [3]);
     }
 }

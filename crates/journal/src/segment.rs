@@ -12,7 +12,7 @@
 use std::io::{self, Read, Seek, SeekFrom};
 
 use ringlane_types::time::Instant;
-use ringlane_types::wire::{CodecError, Reader, Writer};
+use ringlane_types::wire::{CodecError, Reader, SliceWriter, Writer};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{FORMAT_VERSION, JournalFault};
@@ -20,7 +20,7 @@ use crate::{FORMAT_VERSION, JournalFault};
 const MAGIC: &[u8; 8] = b"RLJOURNL";
 const BATCH_MAGIC: &[u8; 4] = b"RLJB";
 pub(crate) const OPENING_BYTES: u64 = 61;
-const HEAD_BYTES: usize = 40;
+pub(crate) const HEAD_BYTES: usize = 40;
 /// Bytes that are searched for a batch at a time.
 const SEARCHED_BYTES: u64 = 1 << 20;
 
@@ -90,22 +90,25 @@ impl Opening {
         if is_sound { Ok((format, opening)) } else { Err(CodecError::Unknown) }
     }
 
-    /// Appends the batch that will lie at `offset`, when the segment is `synced` up to another one.
-    pub(crate) fn put_batch(
+    /// Fills in the head of a batch that will lie at `offset`, when the segment is `synced` up to another one.
+    pub(crate) fn seal_batch(
         &self,
         (offset, synced): (u64, u64),
-        records: &[u8],
         is_whole: bool,
-        out: &mut Vec<u8>,
+        batch: &mut [u8],
     ) {
-        let start = out.len();
+        let (head, records) = batch.split_at_mut(HEAD_BYTES);
+        let (fields, seal) = head.split_at_mut(HEAD_BYTES - 8);
+        let mut out = SliceWriter::new(fields);
         out.put(BATCH_MAGIC);
         out.put_u32(is_whole.into());
         for field in [records.len() as u64, synced, xxh3_64(records)] {
             out.put_u64(field);
         }
-        out.put_u64(xxh3_64_with_seed(&out[start..], self.salt ^ offset));
-        out.put(records);
+        out.finish();
+        let mut out = SliceWriter::new(seal);
+        out.put_u64(xxh3_64_with_seed(fields, self.salt ^ offset));
+        out.finish();
     }
 
     fn head(&self, bytes: &[u8], offset: u64) -> Option<Head> {

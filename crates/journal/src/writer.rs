@@ -1,14 +1,17 @@
-//! The writer: turns groups of records into batches, and knows how far they are safe.
+//! The writer: makes batches of the turns of all cores, and knows how far they are safe.
 //!
 //! It keeps what it has written until that is synced. A kernel that fails to write a page drops it and reports the
 //! next sync as a success, so after any error the same bytes are written to the same place again.
 
 use std::io;
+use std::ops::Range;
 
 use ringlane_types::time::Instant;
 
-use crate::segment::{OPENING_BYTES, Opening};
-use crate::{JournalDisk, JournalGroup, JournalRecovery};
+use crate::segment::{HEAD_BYTES, OPENING_BYTES, Opening};
+use crate::{
+    JournalDisk, JournalIntake, JournalLayout, JournalRecord, JournalRecords, JournalRecovery,
+};
 
 /// Capacity that stays when there is little to write.
 const KEPT_BYTES: usize = 1 << 20;
@@ -37,6 +40,10 @@ pub struct JournalWriter<D> {
     /// The last whole position that was added, and that was synced.
     whole: u64,
     synced: u64,
+    /// Transactions that are logged in part.
+    open: i32,
+    /// That of the first core.
+    layout: Option<JournalLayout>,
 }
 
 impl<D: JournalDisk> JournalWriter<D> {
@@ -69,22 +76,57 @@ impl<D: JournalDisk> JournalWriter<D> {
             synced_bytes: OPENING_BYTES,
             whole: 0,
             synced: 0,
+            open: 0,
+            layout: None,
         })
     }
 
-    /// Adds a group. Returns by how many bytes the segment will grow.
-    pub fn add(&mut self, group: &JournalGroup) -> u64 {
-        let before = self.kept.len();
-        let (whole, rest) = group.bytes.split_at(group.whole.saturating_sub(group.start) as usize);
-        for (records, is_whole) in [(whole, true), (rest, false)] {
-            if !records.is_empty() {
-                let offsets = (self.end(), self.synced_bytes);
-                self.opening.put_batch(offsets, records, is_whole, &mut self.kept);
-                self.whole_bytes = if is_whole { self.end() } else { self.whole_bytes };
+    /// Adds the turns that have arrived and begin before the position `end`. Returns by how many bytes the segment
+    /// will grow.
+    pub fn add(&mut self, intake: &mut JournalIntake, end: u64) -> u64 {
+        let (before, mut position) = (self.kept.len(), intake.position());
+        // Where the records behind the last whole position begin, with room for the head of their batch.
+        let mut rest = before;
+        self.kept.resize(before + HEAD_BYTES, 0);
+        intake.take(end, |ticket, parts| {
+            let start = self.kept.len();
+            parts.iter().for_each(|part| self.kept.extend_from_slice(part));
+            if ticket.has_layout
+                && let Some(Ok(JournalRecord::Layout(layout))) =
+                    JournalRecords::new(&self.kept[start..]).nth(1)
+            {
+                self.layout = Some(layout);
             }
+            position += (self.kept.len() - start) as u64;
+            self.open += ticket.opened;
+            assert!(
+                self.open >= 0,
+                "a transaction is handed over before it goes on to another core"
+            );
+            if self.open == 0 {
+                (self.whole, rest) = (position, self.kept.len());
+            }
+        });
+        if rest > before {
+            self.seal(before..rest, true);
+            self.kept.splice(rest..rest, [0; HEAD_BYTES]);
         }
-        self.whole = group.whole;
+        if self.kept.len() > rest + HEAD_BYTES {
+            self.seal(rest..self.kept.len(), false);
+        } else {
+            self.kept.truncate(rest);
+        }
         (self.kept.len() - before) as u64
+    }
+
+    /// The last position that was added at which no transaction was half logged.
+    pub fn whole(&self) -> u64 {
+        self.whole
+    }
+
+    /// Whether what was added ends there.
+    pub fn is_whole(&self) -> bool {
+        self.open == 0
     }
 
     /// Writes what was added. After an error it can be tried again.
@@ -125,8 +167,8 @@ impl<D: JournalDisk> JournalWriter<D> {
         self.synced
     }
 
-    /// Syncs the segment and begins that of a snapshot, which is about to be taken. If the last group was not whole,
-    /// what it had beyond its whole position is void. After an error the old segment goes on.
+    /// Syncs the segment and begins that of a snapshot, which is about to be taken. If it does not end at a whole
+    /// position, what it has beyond the last one is void. After an error the old segment goes on.
     pub fn rotate(&mut self, snapshot: u64, origin: SegmentOrigin) -> io::Result<()> {
         self.sync()?;
         let opening = Opening {
@@ -140,6 +182,13 @@ impl<D: JournalDisk> JournalWriter<D> {
         create(&mut self.disk, &opening)?;
         self.opening = opening;
         [self.kept_from, self.whole_bytes, self.synced_bytes] = [OPENING_BYTES; 3];
+        // The segment may outlast those before it.
+        if let Some(layout) = self.layout {
+            self.kept.resize(HEAD_BYTES, 0);
+            JournalRecord::Turn { core: 0, next_version: 0 }.put(&mut self.kept);
+            JournalRecord::Layout(layout).put(&mut self.kept);
+            self.seal(0..self.kept.len(), self.is_whole());
+        }
         Ok(())
     }
 
@@ -154,6 +203,15 @@ impl<D: JournalDisk> JournalWriter<D> {
             }
         }
         Ok(Vec::new())
+    }
+
+    /// Makes a batch of these bytes among those that are kept.
+    fn seal(&mut self, batch: Range<usize>, is_whole: bool) {
+        let offsets = (self.kept_from + batch.start as u64, self.synced_bytes);
+        if is_whole {
+            self.whole_bytes = self.kept_from + batch.end as u64;
+        }
+        self.opening.seal_batch(offsets, is_whole, &mut self.kept[batch]);
     }
 
     fn end(&self) -> u64 {

@@ -13,8 +13,8 @@ use crate::node::NOW;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_engine::Transaction;
 use ringlane_journal::{
-    JournalBase, JournalDisk, JournalGroup, JournalQueue, JournalRecovery, JournalTurn,
-    JournalWriter, SegmentOrigin,
+    JournalBase, JournalDisk, JournalIntake, JournalLane, JournalQueue, JournalRecovery,
+    JournalTurn, JournalWriter, SegmentOrigin,
 };
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
@@ -31,6 +31,8 @@ pub use disk::{DiskFault, FaultyDisk};
 /// Memory of a core that evicts nothing, and of one that does.
 const AMPLE_BYTES: u64 = 8 << 20;
 const SCARCE_BYTES: u64 = 1 << 20;
+/// So few that lanes often begin another ring.
+const RING_BYTES: usize = 512;
 
 /// Numbers that follow from a seed.
 #[derive(Clone, Debug, Default)]
@@ -87,7 +89,10 @@ pub struct Life {
 struct Process {
     cores: Cores,
     queue: JournalQueue,
-    group: JournalGroup,
+    lanes: Vec<JournalLane>,
+    intake: JournalIntake,
+    /// Transactions that are handed over in part.
+    open: i32,
     writer: JournalWriter<FaultyDisk>,
     /// The items at each whole position.
     history: Vec<(u64, Items)>,
@@ -107,14 +112,15 @@ impl Process {
         origin: SegmentOrigin,
     ) -> Self {
         let writer = JournalWriter::start(disk.clone(), recovery, origin).expect("it has no fault");
-        let mut queue = JournalQueue::default();
-        for engine in &mut cores.engines {
+        let (queue, intake) = JournalQueue::new(RING_BYTES);
+        let mut lanes: Vec<_> = cores.engines.iter().map(|_| JournalLane::default()).collect();
+        for (engine, lane) in cores.engines.iter_mut().zip(&mut lanes) {
             engine.begin_journal(false, Databases::NONE);
-            engine.end_journal_turn(origin.now, |turn| queue.append(turn));
+            engine.end_journal_turn(origin.now, |turn| _ = queue.append(lane, turn));
         }
-        let (history, group) =
-            (vec![(queue.whole(), cores.items(origin.now))], JournalGroup::default());
-        Self { cores, queue, group, writer, history, is_failing: false, saving: None }
+        let history = vec![(queue.handed(), cores.items(origin.now))];
+        let (is_failing, saving) = (false, None);
+        Self { cores, queue, lanes, intake, open: 0, writer, history, is_failing, saving }
     }
 }
 
@@ -214,7 +220,9 @@ impl Life {
         let core = self.logged_turn();
         if self.chance.one_in(3) {
             let syncs = self.chance.one_in(3);
-            self.write(syncs);
+            // The last turns may not have arrived in their lanes.
+            let late = self.chance.pick(&[0, 0, 50, 500]);
+            self.write_before(self.process.queue.handed().saturating_sub(late), syncs);
         }
         self.save(core);
     }
@@ -222,16 +230,19 @@ impl Life {
     fn logged_turn(&mut self) -> usize {
         self.now = self.now.after(Duration::from_millis(self.chance.below(20) as u64));
         let core = self.turn();
-        let Process { cores, queue, history, .. } = &mut self.process;
+        let Process { cores, queue, lanes, open, history, .. } = &mut self.process;
         let engine = &mut cores.engines[core];
         engine.shard.maintain(self.now, 8);
-        engine.end_journal_turn(self.now, |turn| queue.append(turn));
+        engine.end_journal_turn(self.now, |turn| {
+            *open += turn.opened;
+            queue.append(&mut lanes[core], turn);
+        });
         self.tally.evictions += engine.shard.counters().evictions;
         engine.shard.reset_counters();
-        let is_new = history.last().is_some_and(|(position, _)| *position < queue.whole());
-        if is_new && queue.whole() >= queue.promised() {
+        let is_new = history.last().is_some_and(|(position, _)| *position < queue.handed());
+        if is_new && *open == 0 {
             let items = cores.items(self.now);
-            history.push((queue.whole(), items));
+            history.push((queue.handed(), items));
         }
         core
     }
@@ -286,10 +297,13 @@ impl Life {
 
     /// What the thread of the writer does. False if it fails.
     fn write(&mut self, syncs: bool) -> bool {
-        let Process { queue, group, writer, is_failing, .. } = &mut self.process;
+        self.write_before(u64::MAX, syncs)
+    }
+
+    fn write_before(&mut self, end: u64, syncs: bool) -> bool {
+        let Process { intake, writer, is_failing, .. } = &mut self.process;
         *is_failing = *is_failing && writer.sync().is_err() || {
-            queue.take(group);
-            writer.add(group);
+            writer.add(intake, end);
             if syncs { writer.sync() } else { writer.write() }.is_err()
         };
         self.tally.failures += u32::from(*is_failing);
@@ -309,7 +323,6 @@ impl Life {
                 let engines = &mut self.process.cores.engines;
                 engines.iter_mut().for_each(|engine| engine.shard.begin_save());
                 self.process.saving = Some((base, vec![(Vec::new(), true); engines.len()]));
-                self.process.queue.repeat_layout();
             }
             return;
         };
@@ -346,7 +359,7 @@ impl Life {
 
     /// Whether no transaction is half logged.
     fn is_whole(&self) -> bool {
-        self.process.queue.whole() >= self.process.queue.promised()
+        self.process.open == 0
     }
 
     fn origin(&self) -> SegmentOrigin {
@@ -363,10 +376,9 @@ pub fn start_from_any(bytes: &[u8]) {
     let origin = SegmentOrigin { salt: 0, now: NOW };
     let mut writer = JournalWriter::start(sealed.clone(), &JournalRecovery::default(), origin)
         .expect("it is sound");
-    let (mut queue, mut group) = <(JournalQueue, JournalGroup)>::default();
-    queue.append(&JournalTurn { records: bytes, ..JournalTurn::default() });
-    queue.take(&mut group);
-    writer.add(&group);
+    let (queue, mut intake) = JournalQueue::new(RING_BYTES);
+    let turn = JournalTurn { records: bytes, ..JournalTurn::default() };
+    writer.add(&mut intake, queue.append(&mut JournalLane::default(), &turn));
     writer.sync().expect("it is sound");
     let tail = [&sealed.contents()[0].1, bytes].concat();
     for disk in [sealed, FaultyDisk::holding([(1, tail), (2, bytes.to_vec())])] {

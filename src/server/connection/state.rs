@@ -170,6 +170,8 @@ pub(crate) enum List {
     Metered = 2048,
     /// Waits because its user is above its rate.
     Throttled = 4096,
+    /// Its send waits for the log of writes.
+    AwaitingSync = 8192,
     /// Is sent what other clients do.
     Watching = 32768,
 }

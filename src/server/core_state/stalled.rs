@@ -163,7 +163,8 @@ fn progress(connection: &Connection) -> Option<Progress> {
         [List::Throttled, List::Blocked].into_iter().any(|list| connection.lists.contains(list));
     let is_free = !connection.is_stalled() || has_chosen;
     let receives = connection.session.is_receiving_value() || (is_incomplete && is_free);
-    let waits_for_us = connection.lists.contains(List::AwaitingUploadRoom);
+    let waits_for_us = connection.lists.contains(List::AwaitingUploadRoom)
+        || connection.lists.contains(List::AwaitingSync);
     if waits_for_us || connection.is_aborted() || !(connection.out.is_sending() || receives) {
         return None;
     }

@@ -19,6 +19,7 @@ use crate::server::outbound::{ConnectionOutbox, Outbound};
 use crate::server::process;
 use ringlane_engine::{Awaited, BoundedOutput, WORK_WEIGHT};
 use ringlane_protocol::resp::ends_pause;
+use ringlane_types::time::Instant;
 use room_queue::{RoomQueue, Standing};
 
 mod room_queue;
@@ -100,6 +101,11 @@ impl CoreState {
     #[inline]
     pub(super) fn is_paused(&self) -> bool {
         self.now < self.paused_until
+    }
+
+    /// Has them wait until then at least.
+    pub(in crate::server) fn pause_until(&mut self, end: Instant) {
+        self.paused_until = self.paused_until.max(end);
     }
 
     /// For how long clients have been able to go on since they were last paused. Whoever is closed for doing

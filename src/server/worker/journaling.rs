@@ -1,101 +1,111 @@
-//! A core's part in the log of writes: it hands over the records of each turn, and under `--fsync always` lets nothing
-//! leave the node before they are synced.
+//! A core's part in the log of writes: it hands over the records of each turn, and never waits for the disk.
 //!
-//! Messages to other cores never wait. They leave after the hand-over, so the core that turns one into an answer
-//! finds the change among those that it has to wait for.
+//! Under `--fsync always` whatever a turn has for clients or other nodes is held until all changes so far are synced,
+//! whichever core has made them, while the core goes on with further requests. Messages to other cores are never held.
+//! They leave after the hand-over, so the core that turns one into an answer finds the change among those so far.
+//!
+//! While the queue is full, all cores let requests wait where they are, and go on with the rest of their turns.
+//!
+//! Refused: holding only the answers that tell of a change which is not synced, for which every read would have to
+//! look up its key among those changes, and every message between cores carry a position.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
+use std::time::Duration;
 
 use super::Worker;
+use crate::config::Fsync;
 use crate::latency::StallCause;
 use crate::server::core_state::CoreState;
-use crate::server::shared_journal::{Clearance, SharedJournal};
+use crate::server::shared_journal::SharedJournal;
+use ringlane_journal::JournalLane;
+use ringlane_types::time::Instant;
 
 /// One core's end of the journal.
 pub(super) struct CoreJournal {
     shared: Arc<SharedJournal>,
-    /// It waits for transactions to end.
-    is_holding: bool,
+    lane: JournalLane,
+    /// Requests wait until then. Each turn that finds the queue full puts it off.
+    paused_until: Instant,
     /// No connection is left that could be told of a change up to this position, which was not synced.
     given_up: u64,
 }
 
 impl CoreJournal {
     pub(super) fn new(shared: Arc<SharedJournal>) -> Self {
-        Self { shared, is_holding: false, given_up: 0 }
+        Self { shared, lane: JournalLane::default(), paused_until: Instant::default(), given_up: 0 }
     }
 
-    /// Tells the engine what the journal demands of this turn. A node of a cluster refuses nothing: it stops.
-    pub(super) fn instruct(&self, core: &mut CoreState) {
+    /// Tells the core what the journal demands of this turn. A node of a cluster refuses nothing: it stops.
+    pub(super) fn instruct(&mut self, core: &mut CoreState) {
         let refuses = self.shared.is_failing() && core.node.config.cluster.is_none();
         core.engine.heed_journal(refuses, self.shared.is_holding());
-    }
-}
-
-impl Drop for CoreJournal {
-    fn drop(&mut self) {
-        self.shared.hold(&mut self.is_holding, false);
+        if self.shared.is_full() {
+            self.paused_until = core.now.after(Duration::from_millis(1));
+            core.pause_until(self.paused_until);
+        }
     }
 }
 
 impl Worker {
-    /// Hands over the records of this turn.
+    /// Hands over the records of this turn, says whether its sends have to wait, and starts those that need no longer.
     #[inline]
     pub(super) fn end_journal_turn(&mut self) {
-        if let Some(CoreJournal { shared, .. }) = &self.journal {
-            self.core.engine.end_journal_turn(self.core.now, |turn| shared.append(turn));
-            self.core.end_part(StallCause::Log);
+        if self.journal.is_some() {
+            self.hand_over();
         }
     }
 
-    /// Whether answers may leave, if need be after a wait. If they never may, those who wait for any are closed.
+    /// Has the core be woken when sends that it holds may leave. True if it can go on at once.
     #[inline]
-    pub(super) fn clearance(&mut self) -> Clearance {
-        if self.journal.is_none() { Clearance::Now } else { self.await_clearance() }
+    pub(super) fn await_journal(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| self.can_go_on(journal))
     }
 
     #[inline(never)]
-    fn await_clearance(&mut self) -> Clearance {
-        let mut journal = self.journal.take().expect("it has one");
-        let CoreJournal { shared, is_holding, given_up } = &mut journal;
-        let mut clearance = Clearance::Now;
-        if shared.owes_sync() && (shared.is_failing() || self.has_output()) {
-            // Other cores are woken, and can add to the same sync.
-            self.submit();
-            clearance = shared.await_sync(is_holding);
-            self.core.end_part(StallCause::Log);
-        } else {
-            shared.hold(is_holding, false);
+    fn hand_over(&mut self) {
+        let Self { journal, core, cluster, sending, net, .. } = self;
+        let CoreJournal { shared, lane, paused_until, given_up } =
+            journal.as_mut().expect("it has one");
+        core.engine.end_journal_turn(core.now, |turn| shared.append(lane, turn));
+        core.end_part(StallCause::Log);
+        cluster.iter_mut().for_each(|it| it.links.pause(core.now < *paused_until, net));
+        if shared.config.fsync != Fsync::Always {
+            return;
         }
-        if let Clearance::Failed(position) = clearance
-            && std::mem::replace(given_up, position) != position
-        {
-            self.close_unanswered();
-        }
-        self.journal = Some(journal);
-        clearance
-    }
-
-    /// Whether anything might leave the node in this turn.
-    fn has_output(&self) -> bool {
-        let (agenda, connections) = (&self.core.agenda, &self.core.connections);
-        let mut listed = agenda.dirty.iter().chain(&agenda.deferred);
-        self.cluster.is_some()
-            || listed.any(|index| connections.get(*index).is_some_and(|it| it.has_output()))
-    }
-
-    /// Closes the connections that have answers to come: their clients cannot be told what has become of them.
-    #[cold]
-    fn close_unanswered(&mut self) {
-        for index in 0..self.core.connections.slots() {
-            if let Some(connection) = self.core.connections.get_mut(index)
-                && (connection.has_output()
-                    || !connection.session.pipeline.is_empty()
-                    || connection.session.has_transaction())
-            {
-                connection.abort();
-                self.core.mark_dirty(index);
+        // In this order, so that a failure is never taken for one of what has been synced since.
+        let (is_failing, synced) = (shared.is_failing(), shared.synced.load(Acquire));
+        let mut until = Some(shared.queue.promised()).filter(|promised| *promised > synced);
+        cluster.iter_mut().for_each(|it| it.links.release(synced, until, net));
+        if let Some(position) = until.take_if(|_| is_failing) {
+            sending.give_up(synced, core);
+            if std::mem::replace(given_up, position) != position {
+                close_unanswered(core);
             }
+        }
+        sending.release(synced, until, core, net);
+    }
+
+    #[inline(never)]
+    fn can_go_on(&self, journal: &CoreJournal) -> bool {
+        let of_links = self.cluster.as_ref().and_then(|it| it.links.awaited());
+        let awaited = self.sending.awaited().into_iter().chain(of_links).min();
+        awaited.is_some_and(|position| position <= journal.shared.await_sync(self.doorbell))
+            || self.core.now < journal.paused_until && !journal.shared.is_full()
+    }
+}
+
+/// Closes the connections that have answers to come: their clients cannot be told what has become of them.
+#[cold]
+fn close_unanswered(core: &mut CoreState) {
+    for index in 0..core.connections.slots() {
+        if let Some(connection) = core.connections.get_mut(index)
+            && (connection.has_output()
+                || !connection.session.pipeline.is_empty()
+                || connection.session.has_transaction())
+        {
+            connection.abort();
+            core.mark_dirty(index);
         }
     }
 }

@@ -12,7 +12,12 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
         ("log_failing", Gauge, "1 while the log cannot be written.", log.failure.is_some().into()),
         ("log_written_bytes", Counter, "Bytes appended to the log.", log.written_bytes),
         ("log_syncs", Counter, "Syncs of the log.", log.syncs),
-        ("log_delays", Counter, "Waits of cores for room in its queue.", log.delays),
+        (
+            "log_delays",
+            Counter,
+            "Times that requests have waited for room in its queue.",
+            log.delays,
+        ),
         ("log_failures", Counter, "Times that its disk has begun to fail.", log.failures),
     ] {
         page.single(name, kind, help, value);

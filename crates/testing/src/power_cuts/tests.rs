@@ -102,7 +102,7 @@ fn what_follows_a_clear_counts_even_if_its_core_has_cleared_before_the_segment()
     let origin = SegmentOrigin { salt: 1, now: NOW };
     let mut writer = JournalWriter::start(disk.clone(), &JournalRecovery::default(), origin)
         .expect("it is sound");
-    let (mut queue, mut group) = <(JournalQueue, JournalGroup)>::default();
+    let ((queue, mut intake), mut lane) = (JournalQueue::new(RING_BYTES), JournalLane::default());
     let tombstone =
         JournalRecord::Key(Key { database: Database::FIRST, bytes: b"k" }, KeyState::Gone(Some(7)));
     let turns = [
@@ -114,10 +114,9 @@ fn what_follows_a_clear_counts_even_if_its_core_has_cleared_before_the_segment()
     for (core, record) in turns {
         let mut records = Vec::new();
         record.put(&mut records);
-        queue.append(&JournalTurn { core, records: &records, ..JournalTurn::default() });
+        queue.append(&mut lane, &JournalTurn { core, records: &records, ..JournalTurn::default() });
     }
-    queue.take(&mut group);
-    writer.add(&group);
+    writer.add(&mut intake, u64::MAX);
     writer.sync().expect("it is sound");
     let plan = JournalRecovery::plan(&disk, None).expect("it can be read");
     let mut expected = [JournalRecord::Clear, tombstone].into_iter();

@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 
 use crate::server::shared_journal::SharedJournal;
 use ringlane_engine::Engine;
-use ringlane_journal::JournalReplay;
+use ringlane_journal::{JournalLane, JournalReplay};
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
@@ -31,6 +31,6 @@ impl JournalStart {
             engine.shard.end_loading(replay.next_version, now);
         }
         engine.begin_journal(self.has_left_out, self.are_due);
-        engine.end_journal_turn(now, |turn| self.journal.append(turn));
+        engine.end_journal_turn(now, |turn| self.journal.append(&mut JournalLane::default(), turn));
     }
 }
