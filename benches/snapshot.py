@@ -7,6 +7,11 @@ The cores run on one CPU and the load on another; the thread that writes runs wh
 taken from beside the server. With --peer, valkey-server or redis-server is measured in the same way.
 Snapshots follow each other for as long as the load lasts, and rates are those of whole ones. This script shares the
 CPUs, so it looks at the server seldom, and just as often while there is no snapshot.
+
+    benches/snapshot.py target/release/ringlane --instructions valgrind
+
+counts instead the instructions of the process for a request, without snapshots and between two. That takes a
+valgrind that lets other threads run while one waits for io_uring: 3.27 of conda-forge does, 3.19 of Debian 12 does not.
 """
 
 import argparse
@@ -14,6 +19,7 @@ import json
 import os
 import re
 import socket
+import signal
 import subprocess
 import tempfile
 import time
@@ -24,6 +30,19 @@ from cluster import free_port
 
 MIB = 1 << 20
 LOOK_EVERY = 0.2
+# A clock that advances with each reading. By the real one, valgrind would multiply the share of all that is periodic.
+STEADY_CLOCK = """
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+static _Atomic long micros = 1L << 50;
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    if (clock != CLOCK_MONOTONIC) return syscall(SYS_clock_gettime, clock, time);
+    long now = ++micros;
+    *time = (struct timespec){now / 1000000, now % 1000000 * 1000};
+    return 0;
+}
+"""
 
 
 def ask(port, *words):
@@ -109,6 +128,12 @@ def beside_load(port, pid, flags, directory=None):
     return running.result()["latency"], peak, spans[0] if spans else None
 
 
+def cpu_by_thread(pid):
+    """Microseconds so far, by the names of threads."""
+    tasks = [((task / "comm").read_text(), (task / "schedstat").read_text()) for task in Path(f"/proc/{pid}/task").iterdir()]
+    return {name: sum(int(text.split()[0]) for comm, text in tasks if comm.startswith(name)) / 1e3 for name in ("core", "snapshots")}
+
+
 def measure(name, command, port, directory, has_turns):
     server, _ = start(command, port)
     try:
@@ -122,6 +147,9 @@ def measure(name, command, port, directory, has_turns):
             print(f"  {share}: {beside[share]:,.0f} µs, alone {alone[share]:,.0f}: {beside[share] / alone[share]:.2f} x")
         print(f"  saving: {seconds:.2f} s, {size / 1e6 / seconds:,.0f} MB/s, RSS {(peak - before) / MIB:+,.1f} MiB")
         if has_turns:
+            before, _, after = cpu_by_thread(server.pid), ask(port, "SAVE"), cpu_by_thread(server.pid)
+            core, thread = ((after[name] - before[name]) / (items * OPTIONS.value_bytes / 1e6) for name in after)
+            print(f"  CPU for a MB of values, without load: {core:,.0f} µs of the core, {thread:,.0f} of the thread that writes")
             # Apart from the rest: measuring turns costs system calls.
             turns = []
             for where in (None, directory):
@@ -140,6 +168,40 @@ def measure(name, command, port, directory, has_turns):
     finally:
         server.kill()
         server.wait()
+
+
+def instructions(clock, flags, request, answer, turns):
+    """Those of a process that has been sent `request` so many times."""
+    with tempfile.TemporaryDirectory(dir=OPTIONS.directory) as directory:
+        port, out = free_port(), Path(directory) / "counts"
+        flags = f"-p {port} -m 64 --cpus {OPTIONS.server_cpu} --busy-poll 0 {flags.format(directory)} {OPTIONS.flags}"
+        valgrind = ["env", f"LD_PRELOAD={clock}", OPTIONS.instructions, "--tool=callgrind", f"--callgrind-out-file={out}"]
+        server, _ = start([*valgrind, str(OPTIONS.server), *flags.split()], port)
+        try:
+            assert ask(port, "SET", "key", "v" * 32) == "+OK"
+            with socket.create_connection(("127.0.0.1", port)) as connection:
+                for _ in range(turns):
+                    connection.sendall(request)
+                    assert connection.recv(len(answer), socket.MSG_WAITALL) == answer
+        finally:
+            # By that clock it would never stop, and after SIGKILL there are no counts.
+            server.send_signal(signal.SIGALRM)
+            server.wait()
+        return int(re.search(r"^summary: (\d+)", out.read_text(), re.MULTILINE)[1])
+
+
+def count_instructions(clock):
+    """The difference between a long run and a short one is what the requests cost."""
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", clock, "-xc", "-"], input=STEADY_CLOCK, text=True, check=True)
+    value = b"v" * 32
+    get = b"get key\r\n", b"VALUE key 0 32\r\n" + value + b"\r\nEND\r\n"
+    store = b"set key 0 0 32\r\n" + value + b"\r\n", b"STORED\r\n"
+    for name, (request, answer) in ("get", get), ("set", store):
+        for depth, turns in (1, OPTIONS.turns), (64, OPTIONS.turns // 10):
+            run = lambda flags, turns: instructions(clock, flags, request * depth, answer * depth, turns)
+            ways = "", "--snapshot-dir {} --snapshot-every 15m"
+            off, idle = ((run(flags, 10 + turns) - run(flags, 10)) / turns / depth for flags in ways)
+            print(f"{name}, {depth:2} at a time: {off:7,.1f} instructions; with idle snapshots {idle:7,.1f}: {idle / off - 1:+.2%}")
 
 
 def main():
@@ -165,7 +227,13 @@ if __name__ == "__main__":
     parser.add_argument("--directory", default="/var/tmp", help="on the disk that is to be measured")
     parser.add_argument("--flags", default="", help="further flags of the server")
     parser.add_argument("--peer", help="valkey-server or redis-server")
+    parser.add_argument("--instructions", metavar="VALGRIND", help="count instructions with this valgrind")
+    parser.add_argument("--turns", type=int, default=20_000, help="with --instructions: requests that come one at a time")
     parser.add_argument("--server-cpu", default="0")
     parser.add_argument("--load-cpu", default="1")
     OPTIONS = parser.parse_args()
-    main()
+    if OPTIONS.instructions:
+        with tempfile.TemporaryDirectory() as scratch:
+            count_instructions(f"{scratch}/clock.so")
+    else:
+        main()

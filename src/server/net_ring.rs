@@ -394,7 +394,7 @@ impl NetRing {
             }
             Kind::Bell => {
                 let own = self.bell.completes(generation, more);
-                events.push(NetEvent::Woken);
+                events.push(NetEvent::Rung);
                 if own && result >= 0 {
                     self.arm_eventfd();
                 }

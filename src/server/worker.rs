@@ -80,6 +80,8 @@ pub(super) struct Worker {
     gathering: Gathering,
     doorbell: usize,
     heartbeat_armed: bool,
+    /// A snapshot is being saved or loaded, or an order may have come.
+    minds_snapshots: bool,
     prefaulter: Prefaulter,
 }
 
@@ -133,6 +135,7 @@ impl Worker {
             gathering,
             doorbell,
             heartbeat_armed: false,
+            minds_snapshots: true,
             prefaulter,
         }
     }
@@ -160,7 +163,7 @@ impl Worker {
             {
                 break;
             }
-            let saves = snapshots.as_mut().is_some_and(|snapshots| self.save(snapshots));
+            let saves = self.minds_snapshots && self.save(snapshots);
             let is_busy = outlook == TurnOutcome::Busy || saves || self.mesh.has_arrivals();
             if is_busy || is_measured {
                 self.submit();
@@ -355,6 +358,7 @@ impl Worker {
                 }
             }
             NetEvent::Woken => {}
+            NetEvent::Rung => self.minds_snapshots = true,
             NetEvent::Heartbeat => self.heartbeat(),
         }
     }

@@ -57,8 +57,10 @@ pub enum NetEvent {
     },
     /// The heartbeat timer fired.
     Heartbeat,
-    /// Another core or thread woke this ring.
+    /// Another core woke this ring.
     Woken,
+    /// Somebody has rung its doorbell.
+    Rung,
 }
 
 /// A filled buffer of the buffer ring.

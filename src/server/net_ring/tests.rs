@@ -310,7 +310,7 @@ fn woken(net: &mut NetRing) {
     assert!(events.is_empty(), "nothing has happened yet: {events:?}");
     net.queue.wait(WaitLimit::Endless).unwrap();
     net.reap(&mut events);
-    assert!(matches!(events[..], [NetEvent::Woken]), "{events:?}");
+    assert!(matches!(events[..], [NetEvent::Woken | NetEvent::Rung]), "{events:?}");
 }
 
 #[test]

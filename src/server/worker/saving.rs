@@ -15,11 +15,14 @@ impl Worker {
 
     /// Does a turn's share of a snapshot, if one is being saved or loaded. True if there is more to do at once.
     ///
-    /// It comes after the turn, which may have taken the doorbell's ring for an order.
-    pub(super) fn save(&mut self, snapshots: &mut CoreSnapshots) -> bool {
+    /// Each order rings the doorbell, so between two snapshots a turn costs no more than on a node that takes none.
+    #[inline(never)]
+    pub(super) fn save(&mut self, snapshots: &mut Option<CoreSnapshots>) -> bool {
         if self.core.engine.shard.is_mid_transaction() {
             return false;
         }
+        self.minds_snapshots = false;
+        let Some(snapshots) = snapshots else { return false };
         let is_loading = |worker: &Self| worker.core.engine.service() != Service::Full;
         let was_loading = is_loading(self);
         let saves = snapshots.take_orders(&mut self.core.engine, self.core.now);
@@ -29,6 +32,7 @@ impl Worker {
         if !saves && !is_loading(self) {
             return false;
         }
+        self.minds_snapshots = true;
         // The answers of the turn do not wait for it.
         self.submit();
         let core = &mut self.core;

@@ -228,7 +228,7 @@ fn cancellations_heartbeats_bells_and_wakes_are_told_beyond_the_room_for_complet
     let (mut woken, mut beaten) = (0, 0);
     full.tell(|_, event| {
         match event {
-            NetEvent::Woken => woken += 1,
+            NetEvent::Woken | NetEvent::Rung => woken += 1,
             NetEvent::Heartbeat => beaten += 1,
             event => panic!("unexpected {event:?}"),
         }
