@@ -132,13 +132,13 @@ impl Prefaulter {
     fn give_back(&mut self, shard: &mut Shard) -> bool {
         if let Some(memory) = shard.take_surplus() {
             loans::assert_free(memory.as_ptr(), memory.len(), "memory is given back");
-            discard(memory);
+            discard(memory, self.is_shared);
         }
         let touched = shard.touched_bytes();
         if touched < self.used {
             // What the shard had used has been given back already, but not what was ready beyond it.
             let ahead = self.used - touched..(self.ready - self.start).max(self.used) - touched;
-            discard(&mut shard.untouched_mut()[ahead]);
+            discard(&mut shard.untouched_mut()[ahead], self.is_shared);
             (self.used, self.ready) = (touched, (self.start + touched) / PAGE_BYTES * PAGE_BYTES);
             self.done.store(self.ready, Ordering::Relaxed);
         }
@@ -231,7 +231,7 @@ impl Prefaulter {
         if needed < self.ready {
             let bytes = self.ready - needed;
             loans::assert_free(std::ptr::without_provenance(needed), bytes, "memory is given back");
-            discard(&mut untouched[needed - start..self.ready - start]);
+            discard(&mut untouched[needed - start..self.ready - start], self.is_shared);
             self.ready = needed;
         }
     }
@@ -286,22 +286,23 @@ fn trim_heap() {
     };
 }
 
-/// Returns the whole pages of `memory`, on the heap or of a file, to the kernel: they read as zeroes
-/// from now on, and are allocated again when touched.
-pub(super) fn discard(memory: &mut [u8]) {
+/// The same as [`discard`], for a part of a file.
+pub(super) fn discard_shared(memory: &mut [u8]) {
+    discard(memory, true);
+}
+
+/// Returns the whole pages of `memory`, of a file if it `is_shared` and else of the heap, to the kernel: they read as
+/// zeroes from now on, and are allocated again when touched.
+fn discard(memory: &mut [u8], is_shared: bool) {
+    let advice = if is_shared { libc::MADV_REMOVE } else { libc::MADV_DONTNEED };
     let skip = memory.as_ptr().align_offset(PAGE_BYTES).min(memory.len());
     let pages = &mut memory[skip..];
     let bytes = pages.len() / PAGE_BYTES * PAGE_BYTES;
     // SAFETY: the range is mutably borrowed, so the compiler guarantees that no one else accesses
     // it while it becomes zeroes, a valid value of any byte. The kernel does not use it either:
     // receives and sends go to and from items, and there is no item in the memory that a shard lends
-    // for this (`Shard::untouched_mut`, `Shard::take_surplus`). The first advice makes a hole in a
-    // file and is refused for the heap, which is private, so both read as zeroes afterwards.
-    unsafe {
-        if libc::madvise(pages.as_mut_ptr().cast(), bytes, libc::MADV_REMOVE) != 0 {
-            libc::madvise(pages.as_mut_ptr().cast(), bytes, libc::MADV_DONTNEED);
-        }
-    }
+    // for this (`Shard::untouched_mut`, `Shard::take_surplus`).
+    unsafe { libc::madvise(pages.as_mut_ptr().cast(), bytes, advice) };
 }
 
 #[cfg(test)]

@@ -19,7 +19,6 @@ use std::vec::IntoIter;
 use super::clock::Clock;
 use crate::config::{Config, WarmConfig};
 use ringlane_cluster::provenance::Provenance;
-use ringlane_cluster::version::Version;
 use ringlane_shard::{DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, memory_layout};
 use ringlane_snapshot::{
     MEMORY_HEADER_BYTES_MAX, MemoryCircumstances, MemoryHeader, MemoryRefusal, MemoryTerms,
@@ -100,14 +99,15 @@ pub(super) fn begin(
     let is_saved =
         judged.as_ref().is_some_and(|(old, _)| marks::is_all_saved_by(config, old.header.mark));
     let is_elsewhere = is_saved || config.journal.is_some();
-    // In a cluster a part would pass for all that the node has acknowledged.
-    let needs_all = is_elsewhere || config.cluster.is_some();
-    let if_lost = judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.if_lost(config));
+    let provenance = judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.provenance());
+    // In a cluster a part has to say that it is one, or it would pass for all that the node has acknowledged.
+    let needs_all = is_elsewhere || config.cluster.is_some() && provenance.is_none();
     let is_any_read = Arc::default();
     let (mapped, used, batches) = match judged {
         Some((mut old, MemoryUse::InPlace)) => {
             old.header.mark.run += 1;
-            old.renew_header(needs_all);
+            old.forsake_if_useless(needs_all, fresh.secret);
+            old.renew_header(is_elsewhere || config.cluster.is_some());
             (old, Some(MemoryUse::InPlace), Vec::new())
         }
         Some((old, MemoryUse::Reinserted)) => {
@@ -130,30 +130,37 @@ pub(super) fn begin(
         notes,
         seen,
         needs_all,
-        if_lost,
+        provenance,
         is_any_read,
         begun,
         all_cores,
         state,
     });
-    let mut batches = batches.into_iter();
-    let part = |memory| CoreMemory {
-        shared: shared.clone(),
-        memory: Some(memory),
-        batches: batches.next(),
-        provenance: Vec::new(),
-    };
-    let cores = cores.into_iter().map(part).collect::<Vec<_>>().into_iter();
+    let cores = CoreMemory::of(&shared, cores, batches).into_iter();
     let (hash_seed, hash_secret) = (header.hash_seed, secret_of(&header.secret));
     Ok(Beginning { hash_seed, hash_secret, memory: Some(shared), cores })
 }
 
 impl Mapped {
-    /// Leaves the memory to the next process should this one end while it takes over, if that is likely to succeed.
-    /// Otherwise the cores that begin anew would pass for the node's items.
-    fn renew_header(&mut self, needs_all: bool) {
+    /// Whether all cores are sound, or some and that is enough.
+    fn is_of_use(&self, needs_all: bool) -> bool {
         let sound = self.cores.iter().filter(|it| it.check().is_ok()).count();
-        if sound == self.cores.len() || sound > 0 && !needs_all {
+        sound == self.cores.len() || sound > 0 && !needs_all
+    }
+
+    /// If nothing will be taken over, the hash gets another `secret`. A snapshot has its keys in the order of the old
+    /// one, so under that its first keys would all meet in a few chains of an index that has yet to grow.
+    fn forsake_if_useless(&mut self, needs_all: bool, secret: Vec<u64>) {
+        if !self.is_of_use(needs_all) {
+            self.cores.iter_mut().for_each(LastingMemory::forsake);
+            self.header.secret = secret;
+        }
+    }
+
+    /// Leaves the memory to the next process should this one end while it takes over, if that is likely to succeed.
+    /// Otherwise the cores that begin anew would pass for the node's items, or in a cluster for cores without deletions.
+    fn renew_header(&mut self, needs_all: bool) {
+        if self.is_of_use(needs_all) {
             let header = self.header.encode();
             self.header_room[..header.len()].copy_from_slice(&header);
         } else {
@@ -161,19 +168,12 @@ impl Mapped {
         }
     }
 
-    /// What a node of a cluster still knows if the records are lost.
-    fn if_lost(&self, config: &Config) -> Option<Provenance> {
+    /// That of the records of all cores of a cluster's node, whether or not they are lost.
+    fn provenance(&self) -> Option<Provenance> {
         let read = |it: &LastingMemory| Provenance::read(&mut Reader::new(it.provenance())).ok();
         let mut all = self.cores.iter().filter_map(read);
         let first = all.next()?;
-        let mut lost = all.try_fold(first, |all, core| all.and(&core))?;
-        // In a strict cluster others have the tombstones too, and are waited for.
-        if !config.cluster.as_ref()?.replication.is_strict() {
-            let newest = Version(self.cores.iter().map(LastingMemory::newest_tombstone).max()?);
-            lost.horizon = lost.horizon.max(newest.instant().after(Duration::from_millis(1)));
-            lost.current_until = lost.current_until.max(lost.horizon);
-        }
-        Some(lost)
+        all.try_fold(first, |all, core| all.and(&core))
     }
 
     /// The time of the last turn of any core.

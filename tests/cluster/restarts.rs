@@ -248,6 +248,78 @@ fn a_node_that_has_lost_a_core_does_not_stand_for_its_writes() {
     expect_changed(&cluster);
 }
 
+/// How many of the keys a node has.
+fn hits(node: &Node, keys: Range<u32>) -> usize {
+    let mut client = node.client();
+    let is_hit = |key: &u32| {
+        let mut answer = String::new();
+        wait_for("an answer", || {
+            answer = client.ask(&format!("mg key:{key}"));
+            answer == "HD" || answer == "EN"
+        });
+        answer == "HD"
+    };
+    keys.filter(is_hit).count()
+}
+
+/// Waits until the first two cores of a node have noted in their memory which cluster they are of.
+fn wait_for_provenances(memory: &Disks, id: &str) {
+    let mark = [&[id.len() as u8], id.as_bytes()].concat();
+    wait_for("their provenances", || {
+        let file = std::fs::File::open(memory.0.join(id).join("memory")).expect("it is ours");
+        // Regions begin at multiples of that of the first ledger.
+        let regions = (0..file.metadata().expect("it is open").len()).step_by(LEDGER_AT as usize);
+        let is_marked = |at: &u64| {
+            let mut bytes = [0; 512];
+            file.read_exact_at(&mut bytes, at + 4096).is_ok()
+                && bytes.windows(mark.len()).any(|it| it == mark)
+        };
+        regions.filter(is_marked).count() >= 2
+    });
+}
+
+#[test]
+fn only_the_core_that_was_caught_loses_the_only_copies() {
+    if several_cores() == "1" {
+        return println!("skipped: it takes two CPUs");
+    }
+    let memory = Disks::in_memory("one-core");
+    let Some(mut cluster) = memory.cluster(1, &["--memory-dir", "-t", "2"]) else { return };
+    delete(&cluster.nodes[0], 0..100);
+    wait_for_provenances(&memory, "n0");
+    stop(&mut cluster, 0);
+    memory.catch("n0");
+    let mut counts = Vec::new();
+    // What is left survives the next restart too.
+    for _ in 0..2 {
+        cluster.nodes[0].start();
+        cluster.wait_ready();
+        assert_eq!(hits(&cluster.nodes[0], 0..100), 0);
+        counts.push(hits(&cluster.nodes[0], 100..KEYS));
+        stop(&mut cluster, 0);
+    }
+    assert!((150..350).contains(&counts[0]) && counts[1] == counts[0], "{counts:?}");
+}
+
+#[test]
+fn a_core_that_was_caught_is_filled_before_it_answers_and_the_others_are_compared() {
+    if several_cores() == "1" {
+        return println!("skipped: it takes two CPUs");
+    }
+    let memory = Disks::in_memory("filled");
+    let Some(mut cluster) = memory.cluster(3, &strict(&["--memory-dir", "-t", "2"])) else {
+        return;
+    };
+    wait_for_provenances(&memory, "n2");
+    stop(&mut cluster, 2);
+    memory.catch("n2");
+    change(&cluster.nodes[0]);
+    cluster.nodes[2].start();
+    assert_eq!([0..100, 100..KEYS].map(|keys| hits(&cluster.nodes[2], keys)), [0, 500]);
+    expect_changed(&cluster);
+    wait_until_said(&cluster.nodes[2], "of 1 of 2 cores");
+}
+
 #[test]
 fn the_only_tombstones_are_lost_with_a_core_and_no_deleted_key_comes_back() {
     let memory = Disks::in_memory("buried");
@@ -324,16 +396,26 @@ fn what_a_standalone_process_has_logged_does_not_enter_the_cluster() {
 }
 
 #[test]
-fn a_token_that_memory_cannot_keep_has_the_last_snapshot_loaded() {
+fn tokens_survive_in_memory_and_too_many_have_the_last_snapshot_loaded() {
     let memory = Disks::in_memory("token");
-    let flags = ["--memory-dir", "--snapshot-dir", "-t", several_cores()];
+    let flags =
+        ["--memory-dir", "--snapshot-dir", "--tombstone-memory", "256KiB", "-t", several_cores()];
     let Some(mut cluster) = memory.cluster(1, &flags) else { return };
     assert_eq!(cluster.nodes[0].client().ask("ms chosen 1 E77\r\nx"), "HD");
     change(&cluster.nodes[0]);
-    stop(&mut cluster, 0);
-    cluster.nodes[0].start();
-    expect_changed(&cluster);
-    assert_eq!(cluster.nodes[0].client().ask("mg chosen c"), "HD c77");
+    for (more, words) in [(0, "took over"), (8000, "nothing is taken from")] {
+        each(
+            &mut cluster.nodes[0].client(),
+            more,
+            |key| format!("ms more{key} 1 E5\r\nx\r\n"),
+            "HD\r\n",
+        );
+        stop(&mut cluster, 0);
+        cluster.nodes[0].start();
+        expect_changed(&cluster);
+        assert_eq!(cluster.nodes[0].client().ask("mg chosen c"), "HD c77");
+        wait_until_said(&cluster.nodes[0], words);
+    }
 }
 
 #[test]

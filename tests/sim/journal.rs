@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use ringlane_cluster::provenance::Provenance;
-use ringlane_cluster::record::RecordBuf;
+use ringlane_cluster::record::{Content, RecordBuf};
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::version::Version;
 use ringlane_types::key::{Databases, KeyBuf};
@@ -41,6 +41,15 @@ impl Journal {
     pub fn saved(&self) -> Vec<&crate::disk::Saved> {
         let all = self.valid().iter();
         all.filter_map(|it| if let Entry::Saved(saved) = it { Some(saved) } else { None }).collect()
+    }
+
+    pub fn newest_tombstone(&self) -> Version {
+        let records = self.valid().iter().filter_map(|entry| match entry {
+            Entry::Record(_, record) => Some(record.as_ref()?.get()),
+            _ => None,
+        });
+        let tombstones = records.filter(|it| matches!(it.content, Content::Deleted));
+        tombstones.map(|it| it.version).max().unwrap_or(Version::NONE)
     }
 
     pub fn replay(&self, store: &mut dyn ReplicaStore, now: Instant) {

@@ -147,6 +147,15 @@ fn promises_hold_when_nodes_return_with_data_of_any_age_and_the_power_fails() {
 }
 
 #[test]
+fn promises_hold_when_nodes_return_without_one_of_their_cores() {
+    let count =
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 10 } else { 200 });
+    let options = |seed| Options { cores: 2, loses_cores: true, ..with_data(seed) };
+    let totals = run_seeds(setting("RINGLANE_SIM_FIRST").unwrap_or(1), count, options).0;
+    assert!(totals.restored > count && totals.crashes > 0, "{totals:?}");
+}
+
+#[test]
 fn logs_that_all_lose_acknowledged_writes_are_caught() {
     let sabotage = Some(Sabotage::SyncNothing);
     let run = |seed| World::run(seed, Options { sabotage, ..with_data(seed) });
@@ -319,6 +328,16 @@ fn a_rolling_restart_keeps_the_only_copies() {
 #[test]
 fn a_cluster_that_is_stopped_and_started_has_all_acknowledged_writes() {
     withstands(World::stop_and_start_all, Some(Sabotage::ForgetMembers));
+}
+
+#[test]
+fn a_node_that_has_lost_a_core_does_not_stand_for_its_writes() {
+    withstands(World::found_without_a_core, Some(Sabotage::HideLostCores));
+}
+
+#[test]
+fn no_deleted_key_comes_back_when_its_only_tombstone_is_lost_with_a_core() {
+    withstands(World::lose_the_only_tombstones, Some(Sabotage::HideLostCores));
 }
 
 #[test]

@@ -41,6 +41,8 @@ pub enum Sabotage {
     TrustOldData,
     /// Nodes do not remember who else had data.
     ForgetMembers,
+    /// A node that has lost the memory of a core does not say so.
+    HideLostCores,
     /// A power cut takes acknowledged writes from every disk.
     SyncNothing,
     /// A replica amends a large collection whatever its version is.
@@ -109,6 +111,8 @@ pub struct Options {
     pub changes_quorums: bool,
     /// Whether nodes start again with data of their former process, and the power fails now and then.
     pub keeps_data: bool,
+    /// Whether a crash then takes all that one core had.
+    pub loses_cores: bool,
     pub keeps_hints: bool,
     /// The work of a transaction's slice, if that is not the usual.
     pub slice_work: Option<usize>,
@@ -148,6 +152,7 @@ impl Options {
             keeps_memory: seed.is_multiple_of(2),
             changes_quorums: false,
             keeps_data: false,
+            loses_cores: false,
             keeps_hints: true,
             slice_work: None,
             compare_every: Duration::from_secs(2),

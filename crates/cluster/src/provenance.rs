@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flushed::Flushed;
+use super::quorum::Replication;
 use super::version::{CLOCKS_DIFFER_MAX, Version};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -50,6 +51,17 @@ impl Provenance {
     /// Some of the data is lost, so it does not stand for its node when a cluster is founded anew.
     pub fn mark_partial(&mut self) {
         self.node = Arc::default();
+    }
+
+    /// The records of a core are lost, whose newest tombstone had this version. Those of other cores lack nothing for
+    /// it, since they are of other keys; but those of other nodes may now hold keys that only this core knew to be gone.
+    pub fn lose_core(&mut self, newest_tombstone: Version, replication: Replication) {
+        self.mark_partial();
+        // In a strict cluster others have the tombstones too, and are waited for.
+        if !replication.is_strict() {
+            self.horizon =
+                self.horizon.max(newest_tombstone.instant().after(Duration::from_millis(1)));
+        }
     }
 
     /// That of this data together with `other`; `None` if they are of different clusters.

@@ -30,6 +30,7 @@ mod summary;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod tombstones;
 mod verifying;
 
@@ -79,6 +80,7 @@ impl Shard {
         ledger.set(Word::Doubts, doubts + 1);
         let taken = if summary.is_empty() { self.recover() } else { self.resume(&summary) };
         taken.and_then(|()| self.replay_tombstones(now)).ok_or(MemoryLoss::Damaged)?;
+        self.replay_tokens();
         // The queues of S3-FIFO were on the heap.
         if eviction != self.eviction as u64 || self.eviction == Eviction::S3Fifo {
             self.adopt_items();
@@ -108,7 +110,7 @@ impl Shard {
     /// The memory as a process that is killed now would leave it, if it outlives that.
     pub fn into_memory(mut self) -> Option<LastingMemory> {
         let (items, ledger) = self.is_lasting().then(|| self.slab.take_memory())?;
-        Some(LastingMemory { items, ledger })
+        Some(LastingMemory { items, ledger, is_forsaken: false })
     }
 
     /// Whether its memory outlives the process.
@@ -205,9 +207,8 @@ impl Shard {
     fn settle_ledger(&mut self) {
         let page_bytes = self.slab.page_bytes();
         let Some(ledger) = &mut self.slab.ledger else { return };
-        // The tokens of a cluster's clients are only on the heap, and items without theirs would be wrong.
-        // So are backlogs, without which elements are not those of their version.
-        if ledger.is_held || !self.tokens.is_empty() || !self.collections.backlogs.are_none() {
+        // Items would be wrong without the tokens that are only on the heap, and elements without their backlogs.
+        if ledger.is_held || !self.tokens.are_all_kept() || !self.collections.backlogs.are_none() {
             return;
         }
         if std::mem::take(&mut ledger.is_rearranged) {
@@ -260,7 +261,7 @@ impl Shard {
         self.slab.note_piece(to);
     }
 
-    fn ledger(&mut self) -> &mut Ledger {
+    pub(super) fn ledger(&mut self) -> &mut Ledger {
         self.slab.ledger.as_mut().expect("its memory lasts")
     }
 }

@@ -1,7 +1,7 @@
 //! The ledger: the little that a shard writes beside its items, so that the next process can find them.
 //!
 //! ```text
-//! words, 4 KiB | provenance, 32 KiB | a word for each page | summary | tombstones, in two halves
+//! words, 4 KiB | provenance, 32 KiB | a word for each page | summary | tombstones, in two halves | tokens
 //! ```
 //!
 //! One word says whether the shard is *settled*: between two changes. Then the ledger, the index and the headers of
@@ -20,6 +20,8 @@ pub(super) const PROVENANCE_BYTES_MAX: usize = 32 << 10;
 const PAGES_AT: usize = PROVENANCE_AT + PROVENANCE_BYTES_MAX;
 /// Words of a summary at most, for each page and besides.
 const SUMMARY_WORDS: (usize, usize) = (3, 2048);
+/// Bytes of tombstones for each byte of tokens.
+const TOMBSTONES_PER_TOKENS: usize = 4;
 
 /// The number of a word, or of the first of several.
 #[derive(Clone, Copy)]
@@ -47,6 +49,8 @@ pub(super) enum Word {
     /// The half that tombstones are written to, and the newest version that was overwritten.
     TombstoneHalf,
     TombstonesLost,
+    /// Slots for tokens that have ever been used.
+    TokenSlots,
     /// For each half its length, and its newest version.
     TombstoneBytes = 16,
     TombstonesNewest = 18,
@@ -94,6 +98,7 @@ impl Ledger {
         PAGES_AT
             + (pages + SUMMARY_WORDS.0 * pages + SUMMARY_WORDS.1) * WORD_BYTES
             + tombstone_bytes
+            + tombstone_bytes / TOMBSTONES_PER_TOKENS
     }
 
     /// The one in these bytes.
@@ -211,15 +216,26 @@ impl Ledger {
 
     /// One of the two halves of the room for tombstones.
     pub(super) fn tombstones(&mut self, half: usize) -> &mut [u8] {
-        let (_, start) = self.summary_bounds();
-        let bytes = (self.bytes.len() - start) / 2;
+        let (start, end) = self.tombstone_bounds();
+        let bytes = (end - start) / 2;
         &mut self.bytes[start + half * bytes..][..bytes]
+    }
+
+    /// The room for the CAS tokens of clients.
+    pub(super) fn tokens(&mut self) -> &mut [u8] {
+        let (_, start) = self.tombstone_bounds();
+        &mut self.bytes[start..]
     }
 
     /// All of it.
     #[cfg(test)]
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    fn tombstone_bounds(&self) -> (usize, usize) {
+        let ((_, start), end) = (self.summary_bounds(), self.bytes.len());
+        (start, end - (end - start) / (TOMBSTONES_PER_TOKENS + 1))
     }
 
     fn summary_bounds(&self) -> (usize, usize) {

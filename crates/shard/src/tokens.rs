@@ -12,23 +12,28 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Body, Operation, Request, Response};
 use ringlane_types::time::Instant;
 
-/// Memory of items for each token that may be kept, which takes about 40 bytes itself.
+/// Memory of items for each token that may be kept, which takes about 50 bytes itself.
 const BYTES_PER_TOKEN: usize = 256;
 
 /// A key's hash and an item's version.
-type Owner = (u64, u64);
+pub(super) type Owner = (u64, u64);
 
 /// The tokens of one shard's items.
 #[derive(Default)]
 pub(super) struct Tokens {
-    by_owner: BTreeMap<Owner, u64>,
+    /// Each with its slot in the ledger, if memory lasts and there was one.
+    by_owner: BTreeMap<Owner, (u64, Option<u32>)>,
+    free_slots: Vec<u32>,
+    /// How many have no slot.
+    unkept: usize,
     /// Where the sweep continues.
     cursor: Owner,
 }
 
 impl Tokens {
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_owner.is_empty()
+    /// Whether the next process would find all of them.
+    pub(super) fn are_all_kept(&self) -> bool {
+        self.unkept == 0
     }
 
     #[inline]
@@ -36,7 +41,7 @@ impl Tokens {
         if self.by_owner.is_empty() {
             return None;
         }
-        self.by_owner.get(&(hash().to_bits(), version)).copied()
+        self.by_owner.get(&(hash().to_bits(), version)).map(|(token, _)| *token)
     }
 
     /// Whether `operation` may have to do with tokens.
@@ -126,7 +131,9 @@ impl Shard {
     ) -> bool {
         let owner = (hash.to_bits(), version);
         let Some(token) = token else {
-            self.tokens.by_owner.remove(&owner);
+            if !self.tokens.by_owner.is_empty() {
+                self.forget_token(owner);
+            }
             return true;
         };
         self.sweep_tokens(4);
@@ -136,7 +143,7 @@ impl Shard {
         while let Some((&former, _)) =
             self.tokens.by_owner.range(of_key.clone()).find(|(it, _)| Some(**it) != current)
         {
-            self.tokens.by_owner.remove(&former);
+            self.forget_token(former);
         }
         let replaces = current.is_some_and(|current| self.tokens.by_owner.contains_key(&current));
         if !replaces && self.tokens.by_owner.len() >= self.slab.limit_bytes() / BYTES_PER_TOKEN {
@@ -145,31 +152,64 @@ impl Shard {
             }
             self.evict_for_token(hash, now);
         }
-        self.tokens.by_owner.insert(owner, token);
+        self.changing(|shard| {
+            shard.forget_token(owner);
+            let Shard { tokens, slab, .. } = shard;
+            let slot = slab.ledger.as_mut().and_then(|ledger| {
+                let slot = tokens.free_slots.pop().or_else(|| ledger.new_token_slot())?;
+                ledger.note_token(slot, Some((owner, token)));
+                Some(slot)
+            });
+            tokens.unkept += usize::from(slot.is_none());
+            tokens.by_owner.insert(owner, (token, slot));
+        });
         true
+    }
+
+    /// Enters the tokens of a memory that is taken over.
+    pub(super) fn replay_tokens(&mut self) {
+        let ledger = self.slab.ledger.as_mut().expect("its memory lasts");
+        for (slot, entry) in (0..).zip(ledger.token_slots()) {
+            match entry {
+                Some((owner, token)) => _ = self.tokens.by_owner.insert(owner, (token, Some(slot))),
+                None => self.tokens.free_slots.push(slot),
+            }
+        }
+    }
+
+    #[cold]
+    fn forget_token(&mut self, owner: Owner) {
+        match self.tokens.by_owner.remove(&owner) {
+            Some((_, Some(slot))) => {
+                self.changing(|shard| shard.ledger().note_token(slot, None));
+                self.tokens.free_slots.push(slot);
+            }
+            Some((_, None)) => self.tokens.unkept -= 1,
+            None => {}
+        }
     }
 
     /// Gives up a token and its item, of another key than that of `hash` if there is any.
     fn evict_for_token(&mut self, hash: KeyHash, now: Instant) {
-        let Tokens { by_owner, cursor } = &self.tokens;
+        let Tokens { by_owner, cursor, .. } = &self.tokens;
         let mut owners = by_owner.range(*cursor..).chain(by_owner).map(|(owner, _)| *owner);
         let Some(owner) = owners.find(|owner| owner.0 != hash.to_bits()) else { return };
-        self.tokens.by_owner.remove(&owner);
         if let Some(head) = self.item_of(owner) {
             self.run_deferred_free();
             self.settle_changes();
             self.changing(|shard| shard.evict(&head, now));
         }
+        self.forget_token(owner);
     }
 
     /// Looks at the next `count` tokens, and drops those whose items are gone.
     pub(super) fn sweep_tokens(&mut self, count: usize) {
         for _ in 0..count.min(self.tokens.by_owner.len()) {
-            let Tokens { by_owner, cursor } = &self.tokens;
+            let Tokens { by_owner, cursor, .. } = &self.tokens;
             let (&owner, _) = by_owner.range(*cursor..).chain(by_owner).next().expect("not empty");
             self.tokens.cursor = (owner.0, owner.1.saturating_add(1));
             if self.item_of(owner).is_none() {
-                self.tokens.by_owner.remove(&owner);
+                self.forget_token(owner);
             }
         }
     }

@@ -9,6 +9,7 @@ use super::holder::Holder;
 use crate::server::node::Node;
 use crate::server::prefault::{self, Prefaulter};
 use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
 use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome};
 use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
@@ -26,8 +27,8 @@ pub(in crate::server) struct WarmMemory {
     pub(super) seen: WallTime,
     /// Unless all cores take theirs over, none does.
     pub(super) needs_all: bool,
-    /// What a cluster's node is left with then, unless a snapshot or log has the same records.
-    pub(super) if_lost: Option<Provenance>,
+    /// That of what a cluster's node has held, unless a snapshot or log has the same records.
+    pub(super) provenance: Option<Provenance>,
     /// The items of some old core are stored anew.
     pub(super) is_any_read: Arc<AtomicBool>,
     pub(super) begun: Instant,
@@ -46,19 +47,21 @@ pub(super) struct State {
 pub(super) struct Tally {
     kept_cores: usize,
     lost_cores: usize,
+    /// The highest version of a tombstone that these have had.
+    lost_tombstone: u64,
     records: u64,
     left_out: u64,
 }
 
 /// One core's part.
 pub(in crate::server) struct CoreMemory {
-    pub(super) shared: Arc<WarmMemory>,
+    shared: Arc<WarmMemory>,
     /// Until the shard has it.
-    pub(super) memory: Option<LastingMemory>,
+    memory: Option<LastingMemory>,
     /// Records of an old memory.
-    pub(super) batches: Option<Receiver<Vec<u8>>>,
+    batches: Option<Receiver<Vec<u8>>>,
     /// In a cluster, that of the items which the shard has taken over.
-    pub(super) provenance: Vec<u8>,
+    provenance: Vec<u8>,
 }
 
 impl WarmMemory {
@@ -89,12 +92,28 @@ impl WarmMemory {
         }
     }
 
+    /// The provenance of what is left to a cluster's node that has lost some cores, or all.
+    fn remaining(&self, node: &Node) -> Option<Provenance> {
+        let Tally { lost_cores, lost_tombstone, .. } = self.state().tally;
+        let mut provenance = self.provenance.clone().filter(|_| lost_cores > 0)?;
+        provenance.lose_core(Version(lost_tombstone), node.config.cluster.as_ref()?.replication);
+        if !self.is_inherited() {
+            // No record is left that could have missed a deletion.
+            provenance.current_until = provenance.current_until.max(provenance.horizon);
+        }
+        Some(provenance)
+    }
+
+    fn unseal(&self) {
+        self.state().header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("a panic ends the process")
     }
 
     fn log_outcome(&self) {
-        let Tally { kept_cores, lost_cores, records, left_out } = self.state().tally;
+        let Tally { kept_cores, lost_cores, records, left_out, .. } = self.state().tally;
         let (name, seconds) = (self.holder.name(), self.begun.elapsed().as_secs_f64());
         let cores = kept_cores + lost_cores;
         match self.used {
@@ -113,22 +132,46 @@ impl WarmMemory {
 }
 
 impl CoreMemory {
+    /// The parts of all cores, each with the `batches` that it is sent, if any are.
+    pub(super) fn of(
+        shared: &Arc<WarmMemory>,
+        cores: Vec<LastingMemory>,
+        batches: Vec<Receiver<Vec<u8>>>,
+    ) -> Vec<Self> {
+        let mut batches = batches.into_iter();
+        let part = |memory: LastingMemory| Self {
+            shared: shared.clone(),
+            provenance: memory.provenance().to_vec(),
+            memory: Some(memory),
+            batches: batches.next(),
+        };
+        cores.into_iter().map(part).collect()
+    }
+
     /// Gives the memory to a new engine.
     pub(in crate::server) fn move_in(&mut self, engine: &mut Engine, node: &Node) {
         let memory = self.memory.take().expect("it moves in once");
         let is_wanted = self.shared.used == Some(MemoryUse::InPlace);
-        self.provenance = memory.provenance().to_vec();
-        match engine.shard.move_into(memory, is_wanted, node.clock.now(), prefault::discard) {
+        let (newest_tombstone, is_member) =
+            (memory.newest_tombstone(), engine.shard.has_tombstones());
+        let discard = |memory: &mut [u8]| {
+            // Until `finish`, no other core says that this one has been lost.
+            if is_member {
+                self.shared.unseal();
+            }
+            prefault::discard_shared(memory);
+        };
+        match engine.shard.move_into(memory, is_wanted, node.clock.now(), discard) {
             // Nothing says which cluster its records are of.
-            Ok(()) if is_wanted && engine.shard.has_tombstones() && self.provenance.is_empty() => {
-                self.shared.state().tally.lost_cores += 1;
+            Ok(()) if is_wanted && is_member && self.provenance.is_empty() => {
+                engine.forget_loaded()
             }
-            Ok(()) => self.shared.state().tally.kept_cores += usize::from(is_wanted),
-            Err(loss) => {
-                super::log_loss(engine.config().core as usize, loss);
-                self.shared.state().tally.lost_cores += 1;
-            }
+            Ok(()) => return self.shared.state().tally.kept_cores += usize::from(is_wanted),
+            Err(loss) => super::log_loss(engine.config().core as usize, loss),
         }
+        let tally = &mut self.shared.state().tally;
+        tally.lost_cores += 1;
+        tally.lost_tombstone = tally.lost_tombstone.max(newest_tombstone);
     }
 
     /// Stores what is sent from an old memory, and waits for the other cores.
@@ -156,17 +199,24 @@ impl CoreMemory {
         state.tally.left_out += left_out;
         drop(state);
         let is_leader = shared.all_cores.wait().is_leader();
+        let remaining = shared.remaining(node);
         if shared.is_inherited() {
             engine.take_notes(&shared.notes, now);
+            let mut provenance = self.provenance;
+            if let Some(remaining) = remaining {
+                provenance.clear();
+                remaining.write(&mut provenance);
+                engine.shard.keep_provenance(&provenance);
+            }
             if engine.shard.has_tombstones() {
-                node.recovered.add(&self.provenance);
+                node.recovered.add(&provenance);
             }
         } else {
-            shared.state().header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
-            shared.if_lost.iter().for_each(|lost| node.recovered.note_lost(lost.clone()));
+            shared.unseal();
+            remaining.into_iter().for_each(|lost| node.recovered.note_lost(lost));
             engine.forget_loaded();
         }
-        // The header vouches for the notes too.
+        // The header vouches for the notes and the provenance too.
         shared.all_cores.wait();
         if is_leader {
             shared.log_outcome();

@@ -66,7 +66,7 @@ impl Reinsertion {
             match Remains::of(memory) {
                 Ok(remains) => {
                     self.is_any_read.store(true, Ordering::Relaxed);
-                    remains.drain(self.now, &mut route, prefault::discard);
+                    remains.drain(self.now, &mut route, prefault::discard_shared);
                 }
                 Err(loss) => super::log_loss(core, loss),
             }

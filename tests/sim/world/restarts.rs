@@ -38,12 +38,27 @@ fn keeping(seed: u64, (n, w, r): (u8, u8, u8), sabotage: Option<Sabotage>) -> Op
 impl World {
     /// Of what node `at` has written, the end may never have reached the disk: a little, or minutes.
     pub(super) fn tear_journals(&mut self, at: usize) {
+        if self.options.loses_cores {
+            return self.lose_core(at);
+        }
         for journal in self.nodes[at].cores.iter_mut().flat_map(|core| &mut core.store.journal) {
             let lost_max = [0, 5, journal.0.len()][self.random.random_range(0..3)];
             journal
                 .0
                 .truncate(journal.0.len().saturating_sub(self.random.random_range(0..=lost_max)));
         }
+    }
+
+    /// Node `at` has ended within a change of one core, of whose memory only the provenance is left.
+    fn lose_core(&mut self, at: usize) {
+        let core = self.random.random_range(0..self.nodes[at].cores.len());
+        let Some(journal) = &mut self.nodes[at].cores[core].store.journal else { return };
+        let mut provenance = journal.provenance();
+        if self.options.sabotage != Some(Sabotage::HideLostCores) {
+            let (newest, replication) = (journal.newest_tombstone(), self.options.replication);
+            provenance.iter_mut().for_each(|it| it.lose_core(newest, replication));
+        }
+        journal.0 = provenance.into_iter().map(|it| Entry::Mark(Box::new(it))).collect();
     }
 
     /// Whether the cluster would come back whole. That takes most of the nodes that `--join` lists; and where tombstones
@@ -199,6 +214,52 @@ impl World {
             }
         }
         world.agree_on(deleted, "after the start")
+    }
+
+    /// Two nodes have deletions, and one loses a core. It starts with the third, which has the keys.
+    pub fn found_without_a_core(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let options = Options { nodes: 3, cores: 2, ..keeping(seed, (3, 2, 2), sabotage) };
+        let mut world = Self::miss_deletions_and_lose_a_core(seed, options)?;
+        for at in 0..3 {
+            world.start_node(at);
+            world.pass(Duration::from_secs(100))?;
+            if world.nodes[at].view.is_some() {
+                world.expect_deleted(at, KEYS / 2, "while nodes are missing")?;
+            }
+        }
+        world.agree_on(KEYS / 2, "after the start")
+    }
+
+    /// Without quorums, a node loses a core with the only tombstones of keys that another one brings.
+    pub fn lose_the_only_tombstones(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
+        let options =
+            Options { nodes: 2, cores: 2, skew_max: 0, ..keeping(seed, (1, 1, 1), sabotage) };
+        let mut world = Self::miss_deletions_and_lose_a_core(seed, options)?;
+        for at in [seed as usize % 2, 1 - seed as usize % 2] {
+            world.start_node(at);
+            world.pass(Duration::from_secs([1, 100][seed as usize / 2 % 2]))?;
+        }
+        world.wait_for("the members", |world| world.is_healthy())?;
+        world.pass(Duration::from_secs(5))?;
+        for (at, number) in (0..2).flat_map(|at| (0..KEYS / 2).map(move |number| (at, number))) {
+            if world.seek(at, number, Kind::Get)? != Answer::Miss {
+                return Err(format!("n{at} does not miss {number}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The first node misses the deletion of half of the keys; then all end, and the second loses a core.
+    fn miss_deletions_and_lose_a_core(seed: u64, options: Options) -> Result<Self, String> {
+        let mut world = Self::with_copies(seed, options)?;
+        world.end(0);
+        world.pass(Duration::from_secs(8))?;
+        world.delete(0..KEYS / 2)?;
+        // Its provenance may be older than its last tombstone.
+        world.pass(Duration::from_millis(seed % 3 * 1000))?;
+        (1..world.nodes.len()).for_each(|at| world.end(at));
+        world.lose_core(1);
+        Ok(world)
     }
 
     /// Node `at` ends with all of its data on the disk, after it has left or at once.

@@ -51,6 +51,8 @@ pub enum MemoryLoss {
     Damaged,
     /// Several processes have failed with it.
     Doubted,
+    /// It is sound, but those of other shards are not, and all were needed.
+    Forsaken,
 }
 
 impl fmt::Display for MemoryLoss {
@@ -58,6 +60,7 @@ impl fmt::Display for MemoryLoss {
         match self {
             Self::Caught => write!(f, "was caught within a change"),
             Self::Damaged => write!(f, "is damaged"),
+            Self::Forsaken => write!(f, "is of no use without that of the other cores"),
             Self::Doubted => {
                 write!(f, "has seen {DOUBTS_MAX} processes fail before it was verified")
             }
@@ -104,6 +107,7 @@ impl DatabaseNotes {
 pub struct LastingMemory {
     pub(super) items: Region,
     pub(super) ledger: Box<Ledger>,
+    pub(super) is_forsaken: bool,
 }
 
 impl LastingMemory {
@@ -119,7 +123,7 @@ impl LastingMemory {
     /// The one in regions of such lengths. `None` if they are too short for any shard.
     pub fn new([items, ledger]: [Region; 2]) -> Option<Self> {
         let fits = ledger.len() >= Ledger::bytes_for(0, 0);
-        fits.then(|| Self { items, ledger: Box::new(Ledger::new(ledger)) })
+        fits.then(|| Self { items, ledger: Box::new(Ledger::new(ledger)), is_forsaken: false })
     }
 
     /// What can be said without a look at the items.
@@ -130,6 +134,7 @@ impl LastingMemory {
         match self.ledger.get(Word::Settled) {
             0 => Err(MemoryLoss::Caught),
             _ if self.ledger.get(Word::Doubts) >= DOUBTS_MAX => Err(MemoryLoss::Doubted),
+            1 if self.is_forsaken => Err(MemoryLoss::Forsaken),
             1 if self.ledger.describes(self.items.len()) => Ok(()),
             _ => Err(MemoryLoss::Damaged),
         }
@@ -138,6 +143,11 @@ impl LastingMemory {
     /// Has its items count as caught within a change: one that has concerned other shards too.
     pub fn condemn(&mut self) {
         self.ledger.unsettle();
+    }
+
+    /// Has its items be dropped even if they are sound.
+    pub fn forsake(&mut self) {
+        self.is_forsaken = true;
     }
 
     /// Whether its process has stopped gracefully.

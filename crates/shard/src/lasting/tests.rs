@@ -356,9 +356,39 @@ fn tombstones_and_flushed_versions_survive_and_those_that_do_not_move_the_horizo
         (Some((5, false)), None)
     );
     assert!(life.shard.take_unloaded_tombstones() >= life.now);
+}
 
-    write(&mut life, "token", 6, Operation::Store(Store { cas: Some(9), ..Store::set(b"v") }));
-    assert_eq!(life.restart(Eviction::Lru), Err(MemoryLoss::Caught));
+#[test]
+fn tokens_of_clients_survive_as_long_as_each_has_found_a_slot() {
+    let mut life = Life::new(Eviction::Lru, true, 1);
+    let mut version = life.now.as_millis();
+    let mut write = |life: &mut Life, number: u64, cas| {
+        let key = number.to_be_bytes();
+        let (hash, store) = (life.shard.hash_key(&key[..]), Store { cas, ..Store::set(b"v") });
+        let request = Request { key: &key, hash, operation: Operation::Store(store) };
+        version += 1;
+        life.shard.execute_as(&request, version, life.now);
+    };
+    let token_of = |life: &Life, number: u64| {
+        let key = number.to_be_bytes();
+        life.shard.record(&key, life.shard.hash_key(&key[..]), life.now)?.item?.token
+    };
+    // Slots are used again, also by the next process.
+    let slots = life.shard.ledger().tokens().len() as u64 / 24;
+    for round in 1..5 {
+        (0..slots / 2).for_each(|number| write(&mut life, number, Some(round + number)));
+        write(&mut life, 0, None);
+        assert_eq!(life.restart(Eviction::Lru), Ok(()));
+        life.verify();
+        assert_eq!(token_of(&life, 0), None);
+        assert!((1..slots / 2).all(|number| token_of(&life, number) == Some(round + number)));
+    }
+    (0..=slots).for_each(|number| write(&mut life, number, Some(7)));
+    assert_eq!(life.left().check(), Err(MemoryLoss::Caught));
+    (0..=slots).for_each(|number| write(&mut life, number, None));
+    life.shard.sweep_tokens(usize::MAX);
+    life.shard.end_change();
+    assert_eq!(life.restart(Eviction::Lru), Ok(()));
 }
 
 #[test]
