@@ -101,9 +101,9 @@ impl Keeper {
         if memory.is_some_and(WarmMemory::is_inherited) {
             self.continue_journal(&node)?;
         } else {
-            let loaded = self.load(&node, hash_seed)?;
+            let loaded = self.load(&node)?;
             if !node.is_stopping() {
-                self.replay(&node, hash_seed, loaded)?;
+                self.replay(&node, loaded)?;
             }
         }
         if node.is_stopping() {

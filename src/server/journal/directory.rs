@@ -28,10 +28,23 @@ const DIRECT_BYTES_MAX: usize = 1 << 20;
 
 /// Whether a directory holds a log.
 pub(in crate::server) fn has_log(path: &Path) -> bool {
-    let is_segment =
-        |name: &str| name.strip_prefix(PREFIX).is_some_and(|it| it.parse::<u64>().is_ok());
-    let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
-    entries.any(|entry| entry.file_name().to_str().is_some_and(is_segment))
+    segments_in(path).is_ok_and(|segments| !segments.is_empty())
+}
+
+/// The numbers of the segments in a directory, in ascending order.
+fn segments_in(directory: &Path) -> io::Result<Vec<u64>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let number = name.to_str().and_then(|it| it.strip_prefix(PREFIX)?.parse().ok());
+        found.extend(number.filter(|number| name == *name_of(*number)));
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+fn name_of(segment: u64) -> String {
+    format!("{PREFIX}{segment:010}")
 }
 
 /// A directory of segments that this process has to itself.
@@ -85,7 +98,7 @@ impl JournalDirectory {
     }
 
     fn path_of(&self, segment: u64) -> PathBuf {
-        self.path.join(format!("{PREFIX}{segment:010}"))
+        self.path.join(name_of(segment))
     }
 
     fn file(&mut self, segment: u64) -> io::Result<&File> {
@@ -118,15 +131,7 @@ impl JournalDirectory {
 
 impl JournalDisk for JournalDirectory {
     fn segments(&self) -> io::Result<Vec<u64>> {
-        let mut found = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
-            let path = entry?.path();
-            let number =
-                path.file_name().and_then(|it| it.to_str()?.strip_prefix(PREFIX)?.parse().ok());
-            found.extend(number.filter(|number| self.path_of(*number) == path));
-        }
-        found.sort_unstable();
-        Ok(found)
+        segments_in(&self.path)
     }
 
     fn open(&self, segment: u64) -> io::Result<impl Read + Seek> {

@@ -41,14 +41,10 @@ struct Reading<'a> {
 
 impl Keeper {
     /// Loads the newest snapshot that is sound, if there is one, and returns its manifest.
-    pub(super) fn load(
-        &self,
-        node: &Node,
-        hash_seed: u64,
-    ) -> Result<Option<SnapshotManifest>, String> {
+    pub(super) fn load(&self, node: &Node) -> Result<Option<SnapshotManifest>, String> {
         let generations = directory::generations(&self.config.directory)?;
         for generation in generations.iter().rev() {
-            let refusal = match self.load_one(node, hash_seed, generation) {
+            let refusal = match self.load_one(node, generation) {
                 Ok(manifest) => return Ok(Some(manifest)),
                 Err(_) if node.is_stopping() => return Ok(None),
                 Err(refusal) => refusal,
@@ -72,12 +68,7 @@ impl Keeper {
         Ok(None)
     }
 
-    fn load_one(
-        &self,
-        node: &Node,
-        hash_seed: u64,
-        generation: &Generation,
-    ) -> Result<SnapshotManifest, String> {
+    fn load_one(&self, node: &Node, generation: &Generation) -> Result<SnapshotManifest, String> {
         let (manifest, now, path) =
             (generation.manifest()?, node.clock.now(), generation.path.display());
         let age = now.since(manifest.begun);
@@ -88,7 +79,7 @@ impl Keeper {
         let selection = LoadSelection::new(&manifest, config.memory_bytes, config.databases, now);
         let reading = Reading {
             node,
-            hash_seed,
+            hash_seed: self.hash_seed,
             generation,
             manifest: &manifest,
             selection: if config.journal.is_some() { selection.before_log() } else { selection },

@@ -32,7 +32,6 @@ impl Keeper {
     pub(super) fn replay(
         &mut self,
         node: &Arc<Node>,
-        hash_seed: u64,
         mut loaded: Option<SnapshotManifest>,
     ) -> Result<(), String> {
         let Some(directory) = self.journal_directory.take() else { return Ok(()) };
@@ -53,7 +52,7 @@ impl Keeper {
             self.order_all(node, || Order::Forget);
             (shared(node).state().status.loaded, loaded) = Default::default();
         }
-        let replayed = self.feed_changes(node, hash_seed, (&directory, &recovery), loaded.as_ref());
+        let replayed = self.feed_changes(node, (&directory, &recovery), loaded.as_ref());
         if node.is_stopping() {
             return Ok(());
         }
@@ -133,7 +132,6 @@ impl Keeper {
     fn feed_changes(
         &self,
         node: &Node,
-        hash_seed: u64,
         (directory, recovery): (&JournalDirectory, &JournalRecovery),
         loaded: Option<&SnapshotManifest>,
     ) -> io::Result<(JournalReplay, LoadTally, Databases)> {
@@ -163,7 +161,7 @@ impl Keeper {
                 JournalRecord::Key(key, _) => {
                     changes[key.database.index()] += 1;
                     let placed = key.placed_as(node.config.pinned_databases);
-                    &mut cores[core_of(placed, hash_seed, count) as usize..][..1]
+                    &mut cores[core_of(placed, self.hash_seed, count) as usize..][..1]
                 }
                 _ => &mut cores[..],
             };
