@@ -6,10 +6,16 @@
 The core runs on one CPU and the load on another; the thread that writes runs where the kernel puts it. CPU is that of
 the whole process, without what the kernel's own threads spend on the disk. No snapshot is taken meanwhile, unless
 --flags lowers --log-rewrite-size. With --peer, valkey-server or redis-server is measured in the same way.
+
+    benches/journal.py --files
+
+needs no server. It compares what the disk makes of a file and a sync for each core with one of each for all.
 """
 
 import argparse
+import bisect
 import json
+import multiprocessing
 import os
 import re
 import statistics
@@ -22,15 +28,56 @@ from cluster import free_port
 from snapshot import ask, start
 
 
+def sync_spans(batch_bytes, begun, ended):
+    """When each append of this length began and when it was synced, one after the other in a file of their own."""
+    with tempfile.TemporaryFile(dir=OPTIONS.directory, buffering=0) as file:
+        batch, spans = bytes(batch_bytes), []
+        time.sleep(max(0, begun - time.monotonic()))
+        while (now := time.monotonic()) < ended:
+            file.write(batch)
+            os.fdatasync(file.fileno())
+            spans.append((now, time.monotonic()))
+        return spans
+
+
 def syncs_of_disk(batch_bytes):
     """How often in a second the disk takes an append of this length and syncs it."""
-    with tempfile.TemporaryFile(dir=OPTIONS.directory, buffering=0) as file:
-        begun, count = time.monotonic(), 0
-        while time.monotonic() - begun < min(OPTIONS.seconds, 2):
-            file.write(bytes(batch_bytes))
-            os.fdatasync(file.fileno())
-            count += 1
-        return count / (time.monotonic() - begun)
+    begun, seconds = time.monotonic(), min(OPTIONS.seconds, 2)
+    return len(sync_spans(batch_bytes, begun, begun + seconds)) / seconds
+
+
+def machine_cpu_seconds():
+    """Of all processes and of the kernel, whose own threads do much of a sync."""
+    user, nice, system, _, _, irq, softirq = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + irq + softirq) / os.sysconf("SC_CLK_TCK")
+
+
+def commits(files, batch_bytes):
+    """With so many writers: the syncs of each in a second; the mean and p99 in µs of the wait of a record that comes at
+    any moment for its own file; the mean of that for all files; and µs of CPU until each has synced once."""
+    with multiprocessing.Pool(files) as pool:
+        begun, seconds = time.monotonic() + 0.1, OPTIONS.seconds
+        running = pool.starmap_async(sync_spans, [(batch_bytes, begun, begun + seconds)] * files, 1)
+        time.sleep(0.1)
+        cpu = machine_cpu_seconds()
+        time.sleep(seconds)
+        cpu, writers = machine_cpu_seconds() - cpu, running.get()
+    last = min(spans[-1][0] for spans in writers)
+    moments = [begun + (last - begun) * step / 5000 for step in range(5000)]
+    waits = [[(spans[bisect.bisect(spans, (at,))][1] - at) * 1e6 for spans in writers] for at in moments]
+    own, syncs = sorted(wait for each in waits for wait in each), sum(map(len, writers)) / files
+    return syncs / seconds, statistics.mean(own), own[len(own) * 99 // 100], statistics.mean(map(max, waits)), cpu / syncs * 1e6
+
+
+def compare_files():
+    print(f"{OPTIONS.core_bytes:,} B of each core in a commit; medians of {OPTIONS.rounds} rounds")
+    for cores in (1, 2, 4, 8):
+        ways = {files: OPTIONS.core_bytes * cores // files for files in (1, cores)}
+        rounds = [[commits(*way) for way in ways.items()] for _ in range(OPTIONS.rounds)]
+        for files, runs in zip(ways, zip(*rounds)):
+            rate, mean, p99, of_all, cpu = map(statistics.median, zip(*runs))
+            print(f"  {cores} cores, {files} files: {rate:6,.0f} commits/s of a core; a commit takes {mean:6,.0f} µs, "
+                  f"p99 {p99:6,.0f}, that of all cores {of_all:6,.0f}; {cpu:5,.0f} µs of CPU for one of all cores")
 
 
 def cpu_seconds(pid):
@@ -102,7 +149,9 @@ def peer(port, directory, fsync):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("server", type=Path)
+    parser.add_argument("server", type=Path, nargs="?")
+    parser.add_argument("--files", action="store_true", help="compare a file for each core with one for all")
+    parser.add_argument("--core-bytes", type=int, default=16 << 10, help="with --files: of a core in each commit")
     parser.add_argument("--items", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=100)
     parser.add_argument("--connections", type=int, default=50)
@@ -115,6 +164,11 @@ if __name__ == "__main__":
     parser.add_argument("--server-cpu", default="0")
     parser.add_argument("--load-cpu", default="1")
     OPTIONS = parser.parse_args()
-    compare("ringlane", ringlane)
+    if OPTIONS.files:
+        compare_files()
+    elif OPTIONS.server:
+        compare("ringlane", ringlane)
+    else:
+        parser.error("name a server, or give --files")
     if OPTIONS.peer:
         compare(OPTIONS.peer, peer)
