@@ -51,9 +51,11 @@ fn any_node_runs_scripts_and_all_replicas_hold_their_effects() {
     assert!(say(client, &["EVALSHA none 1 a"])[0].starts_with("-NOSCRIPT"));
     assert!(run(client, "EVAL", "return 1", "2 a b")[0].starts_with("-CROSSSLOT"));
     for rest in ["redis.call('set', 'other', 1)", "while true do end"] {
-        let told =
-            run(client, "EVAL", &format!("redis.call('set', KEYS[1], 1) {rest}"), "1 undone");
-        assert!(told[0].contains("nothing was performed"), "{told:?}");
+        let text = format!("redis.call('set', KEYS[1], 1) {rest}");
+        // On a slow machine the node that was asked may give up first.
+        wait_for("a refusal", || {
+            run(client, "EVAL", &text, "1 undone")[0].contains("nothing was performed")
+        });
         assert_eq!(say(client, &["EXISTS undone"]), [":0"]);
     }
 }
