@@ -159,5 +159,11 @@ fn a_group_delivers_each_entry_once_and_outlives_a_node() {
     let client = &mut clients[1];
     assert_eq!(ask(client, "XPENDING jobs g").join(" "), ":61 0-1 119-0 early 1 worker1 60");
     assert_eq!(ask(client, "XAUTOCLAIM jobs g heir 0 0 COUNT 2 JUSTID"), ["3-0", "0-1", "1-0"]);
-    assert_eq!(ask(client, "XGROUP DELCONSUMER jobs g worker1"), [":59"]);
+    let ids = Vec::from_iter((60..400).map(|id| id.to_string())).join(" ");
+    assert_eq!(ask(client, &format!("XACK jobs g {ids}")), [":30"]);
+    for line in ["MULTI", "XADD jobs 500 job last", "XREADGROUP GROUP g worker1 STREAMS jobs >"] {
+        ask(client, line);
+    }
+    assert_eq!(ask(client, "EXEC"), ["500-0", "jobs", "500-0", "job", "last"]);
+    assert_eq!(ask(client, "XGROUP DELCONSUMER jobs g worker1"), [":30"]);
 }
