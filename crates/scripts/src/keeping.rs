@@ -39,7 +39,7 @@ impl LibraryKeeping {
         self.keeper.set(keeper).expect("a node has one keeper");
     }
 
-    /// The latest revision, unless the keeper has tried it. A [dump](crate::Scripts::dump) that is made afterwards has it.
+    /// The latest revision, unless the keeper has tried it. A later [dump](crate::Scripts::dump) has it.
     pub fn unkept_revision(&self) -> Option<u64> {
         Some(self.latest.load(SeqCst)).filter(|latest| *latest > self.tried.load(SeqCst))
     }

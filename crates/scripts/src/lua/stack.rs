@@ -196,7 +196,7 @@ impl<'a> Lua<'a> {
 
     /// A string.
     pub(crate) fn bytes(&self, slot: Slot) -> Option<&[u8]> {
-        // SAFETY: `type_of` has found a string. Whatever pops or replaces one takes `&mut self`, so it stays while borrowed.
+        // SAFETY: `type_of` has found a string. It stays while borrowed: what pops or replaces takes `&mut self`.
         (self.type_of(slot) == Type::String).then(|| unsafe { self.converted(slot) })
     }
 
@@ -214,7 +214,7 @@ impl<'a> Lua<'a> {
     /// The slot holds a string or a number, and stays as it is for `'s`.
     unsafe fn converted<'s>(&self, slot: Slot) -> &'s [u8] {
         let mut length = 0;
-        // SAFETY: by the caller's word Lua returns a string, which its slot keeps from the collector. Lua never moves one.
+        // SAFETY: the caller vouches for a string, which its slot keeps from the collector. Lua never moves one.
         unsafe {
             let start = ffi::lua_tolstring(self.thread, slot, &mut length);
             slice::from_raw_parts(start.cast(), length)
