@@ -157,6 +157,34 @@ fn searches_and_removals_have_no_limit() {
 }
 
 #[test]
+fn long_removals_take_place_or_are_undone_with_their_transaction_or_script() {
+    // An unoptimised build on a busy host takes seconds.
+    let flags = [&THREE_COPIES[..], &["--scripts", "on", "--operation-timeout", "60s"]].concat();
+    let Some(cluster) = Cluster::form(3, &flags) else { return };
+    let mut client = cluster.nodes[0].client();
+    fill(&mut client, "ZADD {a}ranking", MANY + 2, |it| format!("{it} m{it}"));
+    fill(&mut client, "RPUSH {a}same", MANY, |_| "x".into());
+    fill(&mut client, "RPUSH {a}long", COUNT, element);
+    let removals = ["MULTI", "ZREMRANGEBYRANK {a}ranking 1 -2", "LREM {a}same 0 x"];
+    let too_long = ["LRANGE {a}long 0 1500"; 3];
+    let told = say(&mut client, &[&removals[..], &too_long, &["EXEC"]].concat());
+    assert!(told[0].contains("nothing was performed"), "{:.80}", told[0]);
+    let told = say(&mut client, &[&removals[..], &["RPUSH {a}same y", "EXEC"]].concat());
+    assert_eq!(told, [format!(":{MANY}"), format!(":{MANY}"), ":1".into()]);
+    let script = "return{redis.call('LREM',KEYS[1],0,ARGV[1]),redis.call('LPOS',KEYS[1],ARGV[2])}";
+    let script = format!("EVAL {script} 1 {{a}}long {} {}", element(7), element(COUNT - 1));
+    assert_eq!(ask(&mut client, &script), [":1".into(), format!(":{}", COUNT - 2)]);
+    for mut client in cluster.up().map(Node::client) {
+        ask(&mut client, "READONLY");
+        wait_for("a copy", || {
+            ask(&mut client, "ZCARD {a}ranking") == [":2"]
+                && ask(&mut client, "LRANGE {a}same 0 -1") == ["y"]
+                && ask(&mut client, "LINDEX {a}long 7") == [element(8)]
+        });
+    }
+}
+
+#[test]
 fn long_removals_are_replayed_from_the_log() {
     let disks = Disks::new("removals");
     let Some(mut cluster) = disks.cluster(3, &strict(&["--log-dir", "--fsync", "always"])) else {

@@ -16,7 +16,8 @@ pub fn with_collections(seed: u64) -> Options {
 }
 
 pub fn with_long_elements(seed: u64) -> Options {
-    Options { long_elements: true, ..with_collections(seed) }
+    let slice_work = (seed % 3 == 2).then_some(9);
+    Options { long_elements: true, slice_work, ..with_collections(seed) }
 }
 
 fn with_data(seed: u64) -> Options {

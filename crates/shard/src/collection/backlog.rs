@@ -85,6 +85,11 @@ impl Backlogs {
         self.all.clear();
     }
 
+    fn place_of(&self, ticket: u64) -> Option<usize> {
+        // Only replicas line up behind others.
+        self.all.iter().position(|backlog| backlog.calls[0].ticket == Some(ticket))
+    }
+
     fn are_full(&self) -> bool {
         self.all.iter().map(|backlog| backlog.bytes).sum::<usize>() > QUEUED_BYTES_MAX
     }
@@ -216,16 +221,26 @@ impl Shard {
     }
 
     /// The answer to the command with this ticket, as far as there is one; a miss if it is lost.
-    pub(super) fn answer_queued(&mut self, ticket: u64) -> Response<'_> {
+    /// Who has no time is a transaction, which others wait for: a slice is done for it at once.
+    pub(super) fn answer_queued(
+        &mut self,
+        ticket: u64,
+        allowance: Allowance,
+        now: Instant,
+    ) -> Response<'_> {
+        if let Some(at) =
+            self.collections.backlogs.place_of(ticket).filter(|_| !allowance.has_time())
+        {
+            self.advance_backlog(at, now);
+        }
         let backlogs = &mut self.collections.backlogs;
         if let Some(at) = backlogs.answers.iter().position(|(other, _)| *other == ticket) {
             self.scratch.answer = backlogs.take_answer(at);
             return Response::Data(Data(&self.scratch.answer));
         }
-        // Only replicas line up behind others.
-        match backlogs.all.iter().any(|backlog| backlog.calls[0].ticket == Some(ticket)) {
-            true => self.answer_later(ticket),
-            false => Response::Miss,
+        match backlogs.place_of(ticket) {
+            Some(_) => self.answer_later(ticket),
+            None => Response::Miss,
         }
     }
 

@@ -164,6 +164,7 @@ impl Shard {
                 .copy_from_slice(&copy);
         }
         let chain = head.chain(self.slab.memory()).expect("it is large");
+        self.collections.backlogs.forget(chain);
         let bytes = collection.bytes();
         self.chains[chain as usize].collection = Some(collection);
         self.next_cas = head.version;

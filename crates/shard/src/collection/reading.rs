@@ -96,7 +96,7 @@ impl Shard {
         let number = NextPart::named_by(call.arguments).map_or(0, |next| next.number);
         let all = &mut self.collections.readings.all;
         let Some(at) = all.iter().position(|it| it.number == number && it.hash == hash) else {
-            return self.answer_queued(number);
+            return self.answer_queued(number, call.allowance, now);
         };
         let reading = Reading { used: now, ..all.swap_remove(at) };
         self.scratch.answer.clear();

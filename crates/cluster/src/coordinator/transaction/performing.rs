@@ -6,9 +6,10 @@ use crate::amendment::Draft;
 use crate::coordinator::attempts::Held;
 use crate::record::{Record, RecordBuf};
 use ringlane_functions::Chain;
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
-use ringlane_types::key::Key;
+use ringlane_types::data::NextPart;
+use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Allowance, Get, Operation as Command, Request, Response};
 use ringlane_types::transaction::{Expected, Link, Role, TransactionStep, seen_in};
@@ -31,6 +32,8 @@ pub(super) struct Steps {
     pub answers: Vec<u8>,
     /// The present step, if it is a program that has begun, and the room that it has.
     program: Option<(Box<dyn Program>, usize)>,
+    /// The key and the ticket of a long search or removal that has not been answered yet.
+    later: Option<(KeyBuf, NextPart)>,
     chain: Chain,
     carried_bytes: usize,
     pub has_begun: bool,
@@ -61,7 +64,7 @@ impl Steps {
 enum Answered {
     /// Its answer has been appended.
     Yes,
-    /// It is a program that goes on.
+    /// It is a program or a long command that goes on.
     NotYet,
     /// It has none, and neither have the steps behind it.
     Never,
@@ -178,11 +181,56 @@ impl Coordinator {
                     self.run_program(steps, work, request.database(), answer, turn)
                 }
                 None => {
-                    self.perform_request(&mut steps.is_trial, work, request, answer, turn)?;
-                    Ok(Answered::Yes)
+                    let mut is_answered = steps.later.is_none()
+                        && self.begin_request(steps, work, request, answer, turn)?;
+                    while !is_answered && !work.budget.is_spent(turn) {
+                        is_answered = self.continue_request(steps, work, answer, turn)?;
+                    }
+                    Ok(if is_answered { Answered::Yes } else { Answered::NotYet })
                 }
             },
         }
+    }
+
+    /// Performs a request and puts its response into the empty `response`. False if it is a long search or removal,
+    /// which the store has only begun.
+    fn begin_request<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        request: &Request<'_>,
+        response: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<bool, Refusal> {
+        let is_on_collection = request.operation.is_on_collection();
+        let allowance = if is_on_collection { Allowance::IN_SLICES } else { Allowance::FULL };
+        let request = &request.with_allowance(allowance);
+        self.perform_request(&mut steps.is_trial, work, request, response, turn)?;
+        let ticket = is_on_collection.then(|| ticket_in(response)).flatten();
+        steps.later = ticket.map(|ticket| (request.full_key().into(), ticket));
+        Ok(ticket.is_none())
+    }
+
+    /// Has the store do a slice of that. True if `response` is now its response.
+    fn continue_request<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        response: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<bool, Refusal> {
+        let (key, ticket) = steps.later.take().expect("it has begun");
+        let list = ticket.arguments();
+        let operation = Command::Call(Call::new(Function::ReadOn, Arguments(&list)));
+        let request = &Request { key: &key.bytes, hash: self.hash(key.get()), operation };
+        response.clear();
+        self.perform_request(&mut steps.is_trial, work, request, response, turn)?;
+        if let Ok(Response::Miss) = codec::decode_response(response) {
+            // It has found no memory, or its collection has gone meanwhile.
+            return Err(Refusal::NoMemory);
+        }
+        steps.later = ticket_in(response).map(|ticket| (key, ticket));
+        Ok(steps.later.is_none())
     }
 
     /// Performs one request of a transaction and appends its response. What it replaces is kept, and what it does
@@ -286,6 +334,12 @@ impl Coordinator {
         *carried_bytes += chain.bytes();
         outcome.map(|()| Answered::Yes)
     }
+}
+
+/// The ticket that an encoded response has in the place of an answer.
+fn ticket_in(response: &[u8]) -> Option<NextPart> {
+    let Ok(Response::Data(data)) = codec::decode_response(response) else { return None };
+    data.part()?.1
 }
 
 /// What a request counts as, besides what the store counts.

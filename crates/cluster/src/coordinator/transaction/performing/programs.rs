@@ -6,7 +6,7 @@ use ringlane_types::codec;
 use ringlane_types::data::Data;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep};
-use ringlane_types::request::{Allowance, Request, Response};
+use ringlane_types::request::{Request, Response};
 
 /// Room of a program, in times of the longest transaction. A core has one at work.
 const ROOM_TIMES: usize = 4;
@@ -59,6 +59,12 @@ impl Coordinator {
         };
         let mut response = Vec::new();
         while !work.budget.is_spent(turn) {
+            if steps.later.is_some() {
+                if self.continue_request(steps, work, &mut response, turn)? {
+                    program.answered(&codec::decode_response(&response).expect("of the store"));
+                }
+                continue;
+            }
             match program.next(&context) {
                 ProgramStep::Worked(requests) => work.budget.spend(requests.max(1) as usize),
                 ProgramStep::NeedsRoom(_) => return Err(Refusal::TooLarge),
@@ -72,12 +78,14 @@ impl Coordinator {
                 }
                 ProgramStep::Ask(Ask { key, database: other, operation, told }) => {
                     let hash = self.hash(Key { database: other.unwrap_or(database), bytes: key });
-                    let request = Request { key, hash, operation }.with_allowance(Allowance::FULL);
+                    let request = Request { key, hash, operation };
                     let noted = turn.store.changes_noted();
                     response.clear();
-                    self.perform_request(&mut steps.is_trial, work, &request, &mut response, turn)?;
+                    let is_done = self.begin_request(steps, work, &request, &mut response, turn)?;
                     turn.store.tell_changes(noted, told);
-                    program.answered(&codec::decode_response(&response).expect("of the store"));
+                    if is_done {
+                        program.answered(&codec::decode_response(&response).expect("of the store"));
+                    }
                 }
             }
         }
