@@ -6,14 +6,15 @@
 //! ```
 //!
 //! Each core writes the records of its own shard into a lane of its own, and the writer merges the lanes. So one sync
-//! serves all cores, and a crash cuts all of them at the same point. A position at which no transaction is half logged is
-//! *whole*; replay ends at the last whole position that has reached the disk.
+//! serves all cores, and a crash cuts all of them at the same point. A position at which no transaction is half
+//! logged is *whole*; replay ends at the last whole position that has reached the disk.
 //!
 //! Each snapshot begins a segment. Replay starts with the segment of the snapshot that was loaded, which may hold
 //! some of its changes already: records either say all of an item, or name the version that they apply to.
 //!
-//! Refused: a file for each core, which takes a sync each, and after a crash a search for points in all of them
-//! that tear no transaction; a log of commands, whose effect depends on the time, on chance and on what was evicted.
+//! Refused: a file for each core, which takes a sync each (`benches/journal.py --files`), and after a crash a search
+//! for points in all of them that tear no transaction; a log of commands, whose effect depends on the time, on chance
+//! and on what was evicted.
 
 #![deny(missing_docs, unreachable_pub)]
 
