@@ -5,6 +5,8 @@ use crate::testing::Heap;
 use proptest::prelude::*;
 use ringlane_types::call::Arguments;
 
+mod groups;
+
 /// A collection with memory of its own.
 struct Bench {
     collection: Collection,

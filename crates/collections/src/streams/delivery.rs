@@ -1,9 +1,10 @@
 //! XREADGROUP, XCLAIM and XAUTOCLAIM: entries are handed to a consumer, and are pending until it acknowledges them.
 //!
 //! Each finds its entries, answers with them, and changes something only if the client has room for that answer. If
-//! memory runs out then, entries may be pending that nobody has got, but none is passed over.
+//! memory runs out then, nothing changes: what has failed on its way would have to be logged and replicated whole.
 
-use super::rows::{Kind, Pending};
+use super::groups::{consumer_row, group_row};
+use super::rows::Kind;
 use super::{answer_entry, parse_bound, parse_id};
 use crate::memory::Memory;
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
@@ -54,24 +55,32 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         if !self.may_remove_answered() {
             return Ok(());
         }
-        let is_new = self.note_consumer((group, consumer), millis, !handover.entries.is_empty())?;
+        let (is_new, gets_entries) =
+            (!self.has_consumer(group, consumer), !handover.entries.is_empty());
+        let (mut rows, mut losers, delivered) = (Vec::new(), Vec::new(), delivered.to_string());
+        // A known one that gets nothing changes nothing: that would wake all who wait, who would get nothing.
+        if is_new || gets_entries {
+            rows.push(consumer_row((group, consumer), millis, gets_entries));
+        }
+        rows.extend(handover.last_delivered.map(|id| group_row(group, id)));
+        let owned = Kind::Owned.of(group);
+        for &(id, deliveries) in &handover.entries {
+            let Some(deliveries) = deliveries.map(|count| count.to_string()) else { continue };
+            let before = self.pending(group, id).map(|old| old.consumer);
+            if before.as_deref() != Some(consumer) {
+                rows.push(owned.named(consumer).at(id).with(&[]));
+                losers.extend(before.map(|loser| (loser, id)));
+            }
+            let values = [consumer, delivered.as_bytes(), deliveries.as_bytes()];
+            rows.push(Kind::Pending.of(group).at(id).with(&values));
+        }
+        self.put_rows(&rows)?;
+        losers.iter().for_each(|(loser, id)| self.remove_row(owned.named(loser).at(*id)));
         handover.vanished.iter().for_each(|id| _ = self.remove_pending(group, *id));
-        let mut noted = handover.entries.iter().filter_map(|(id, count)| Some((*id, (*count)?)));
-        let outcome = noted
-            .try_for_each(|(id, deliveries)| {
-                self.put_pending(
-                    group,
-                    id,
-                    &Pending { consumer: consumer.to_vec(), delivered, deliveries },
-                )
-            })
-            .and_then(|()| {
-                handover.last_delivered.map_or(Ok(()), |id| self.set_last_delivered(group, id))
-            });
         if self.has_changed && !is_new {
             self.progress.told = Told::Not;
         }
-        outcome
+        Ok(())
     }
 
     /// XREADGROUP on one stream: `GROUP CONSUMER COUNT >|ID [NOACK]`. With a count of 0 it only looks for the group.
@@ -178,7 +187,9 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             handover.delivered = millis;
         }
         for id in ids {
-            if !self.has_enough(&handover, HANDED_MAX) {
+            // One that is named twice is no longer idle.
+            let is_fresh = idle_min > 0 && handover.entries.iter().any(|(other, _)| *other == id);
+            if !is_fresh && !self.has_enough(&handover, HANDED_MAX) {
                 self.consider(&mut handover, id, (idle_min, is_forced));
             }
         }

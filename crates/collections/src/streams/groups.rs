@@ -1,7 +1,7 @@
 //! XGROUP and XACK: groups and consumers come and go.
 
 use super::parse_id;
-use super::rows::{Kind, ROW_ELEMENTS, id_of};
+use super::rows::{Kind, NAME_BYTES_MAX, NewRow, ROW_ELEMENTS, id_of};
 use crate::memory::Memory;
 use crate::progress::PAUSED;
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
@@ -9,12 +9,25 @@ use ringlane_types::call::Function;
 use ringlane_types::program::Told;
 use ringlane_types::stream_id::StreamId;
 
-/// Longest name of a group or consumer: each pending entry has both twice.
-const NAME_BYTES_MAX: usize = 256;
-
 const NO_GROUP: Refusal = "NOGROUP No such key or consumer group";
 const NO_KEY: Refusal = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to \
     use the MKSTREAM option to create an empty stream automatically.";
+
+/// The row of a group that has delivered up to this id.
+pub(super) fn group_row(group: &[u8], last: StreamId) -> NewRow<'_> {
+    Kind::Group.of(group).with(&[&last.0.to_be_bytes()])
+}
+
+/// The row of a consumer that is made now, or gets entries.
+pub(super) fn consumer_row<'k>(
+    (group, consumer): (&'k [u8], &'k [u8]),
+    millis: i64,
+    gets_entries: bool,
+) -> NewRow<'k> {
+    let time = millis.to_string();
+    let active = if gets_entries { time.as_bytes() } else { b"-1" };
+    Kind::Consumer.of(group).named(consumer).with(&[time.as_bytes(), active])
+}
 
 impl<'b, M: Memory> Run<'_, 'b, M> {
     /// A function about groups. Its first argument is the time, as that of XADD.
@@ -30,7 +43,10 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             XGroupDestroy => self.destroy_group(),
             XGroupCreateConsumer => {
                 let (group, consumer) = (self.group()?.0, self.name()?);
-                let is_new = self.note_consumer((group, consumer), millis, false)?;
+                let is_new = !self.has_consumer(group, consumer);
+                if is_new {
+                    self.put_rows(&[consumer_row((group, consumer), millis, false)])?;
+                }
                 self.answer.integer(is_new.into());
                 Ok(())
             }
@@ -63,27 +79,8 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         Some(id_of(self.values(Kind::Group.of(group))?.next()))
     }
 
-    pub(super) fn set_last_delivered(&mut self, group: &[u8], id: StreamId) -> Outcome {
-        self.put_row(Kind::Group.of(group), &[&id.0.to_be_bytes()])
-    }
-
-    /// Makes a consumer unless it is there, and says so. One that gets nothing changes nothing else: that would wake
-    /// all who wait, who would get nothing.
-    pub(super) fn note_consumer(
-        &mut self,
-        (group, consumer): (&[u8], &[u8]),
-        millis: i64,
-        gets_entries: bool,
-    ) -> Result<bool, Refusal> {
-        let (key, time) = (Kind::Consumer.of(group).named(consumer), millis.to_string());
-        let is_new = self.values(key).is_none();
-        if is_new || gets_entries {
-            self.put_row(
-                key,
-                &[time.as_bytes(), if gets_entries { time.as_bytes() } else { b"-1" }],
-            )?;
-        }
-        Ok(is_new)
+    pub(super) fn has_consumer(&self, group: &[u8], consumer: &[u8]) -> bool {
+        self.values(Kind::Consumer.of(group).named(consumer)).is_some()
     }
 
     /// `ID|$ [MKSTREAM] [ENTRIESREAD NUMBER]`. Returns the id, and whether a stream is to be made.
@@ -117,7 +114,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         if is_new {
             self.insert_entry(0, StreamId(0), b"")?;
         }
-        self.set_last_delivered(group, id).inspect_err(|_| {
+        self.put_rows(&[group_row(group, id)]).inspect_err(|_| {
             self.collection.elements.remove_range(0, is_new.into(), self.memory);
         })?;
         self.answer.word("OK");
@@ -127,7 +124,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
     fn rewind_group(&mut self) -> Outcome {
         let (group, _) = self.group()?;
         let (id, false) = self.read_start()? else { return Err(SYNTAX) };
-        self.set_last_delivered(group, id)?;
+        self.put_rows(&[group_row(group, id)])?;
         self.answer.word("OK");
         Ok(())
     }

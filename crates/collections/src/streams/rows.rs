@@ -23,6 +23,9 @@ use ringlane_types::stream_id::StreamId;
 /// For how many elements of a slice it counts to deal with a few rows, each of which is searched for.
 pub(super) const ROW_ELEMENTS: usize = 4;
 
+/// Longest name of a group or consumer: each pending entry has both twice. Only forged rows have longer ones.
+pub(super) const NAME_BYTES_MAX: usize = 256;
+
 /// What a row is about.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
@@ -56,6 +59,21 @@ impl<'k> RowKey<'k> {
     pub(super) fn at(self, id: StreamId) -> Self {
         Self { id, ..self }
     }
+
+    /// The row of this key that has these values.
+    pub(super) fn with(self, values: &[&[u8]]) -> NewRow<'k> {
+        let (mut words, id) = (Vec::new(), self.id.0.to_be_bytes());
+        for word in [self.group, &[self.kind], self.name, &id].iter().chain(values) {
+            Arguments::push(&mut words, word);
+        }
+        NewRow { key: self, words }
+    }
+}
+
+/// A row on its way into the stream.
+pub(super) struct NewRow<'k> {
+    key: RowKey<'k>,
+    words: Vec<u8>,
 }
 
 /// An entry that was delivered and is not acknowledged.
@@ -80,6 +98,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let (id, mut words) = entry(self.collection.elements.at_index(index, self.memory));
         (id == StreamId(0)).then_some(())?;
         let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
+        (group.len().max(name.len()) <= NAME_BYTES_MAX).then_some(())?;
         Some((RowKey { group, kind, name, id: id_of(words.next()) }, words))
     }
 
@@ -123,19 +142,27 @@ impl<M: Memory> Run<'_, '_, M> {
         Some(self.row_at(self.find_row(key).ok()?).1)
     }
 
-    /// Stores a row. Without memory the old one stays.
-    pub(super) fn put_row(&mut self, key: RowKey<'_>, values: &[&[u8]]) -> Outcome {
-        let mut words = Vec::new();
-        for word in [key.group, &[key.kind], key.name, &key.id.0.to_be_bytes()].iter().chain(values)
-        {
-            Arguments::push(&mut words, word);
+    /// Stores all rows, or none if memory runs out: those that they replace stay until the last one has its place.
+    pub(super) fn put_rows(&mut self, rows: &[NewRow<'_>]) -> Outcome {
+        let (mut inserted, mut replaced) = (Vec::new(), Vec::new());
+        for row in rows {
+            let found = self.find_row(row.key);
+            let index = found.unwrap_or_else(|index| index);
+            if let Err(refusal) = self.insert_entry(index, StreamId(0), &row.words) {
+                for index in inserted.into_iter().rev() {
+                    self.collection.elements.remove_range(index, 1, self.memory);
+                }
+                return Err(refusal);
+            }
+            inserted.push(index);
+            replaced.extend(found.ok());
+            replaced.iter_mut().for_each(|old| *old += usize::from(*old >= index));
         }
-        let found = self.find_row(key);
-        self.insert_entry(found.unwrap_or_else(|index| index), StreamId(0), &words)?;
-        if let Ok(index) = found {
-            self.collection.elements.remove_range(index + 1, 1, self.memory);
-        }
-        self.has_changed = true;
+        // Among forged rows, one may have been found twice.
+        replaced.sort_unstable();
+        replaced.dedup();
+        replaced.into_iter().rev().for_each(|index| self.remove_rows(index..index + 1));
+        self.has_changed |= !rows.is_empty();
         Ok(())
     }
 
@@ -150,30 +177,12 @@ impl<M: Memory> Run<'_, '_, M> {
 
     pub(super) fn pending(&self, group: &[u8], id: StreamId) -> Option<Pending> {
         let mut values = self.values(Kind::Pending.of(group).at(id))?;
-        let consumer = values.next()?.to_vec();
+        let consumer = values.next().filter(|name| name.len() <= NAME_BYTES_MAX)?.to_vec();
         Some(Pending {
             consumer,
             delivered: number_of(values.next()),
             deliveries: number_of(values.next()),
         })
-    }
-
-    /// Notes that an entry is pending, for whomever it was before. Without memory nothing changes.
-    pub(super) fn put_pending(&mut self, group: &[u8], id: StreamId, new: &Pending) -> Outcome {
-        let owned = Kind::Owned.of(group).at(id);
-        let before = self.pending(group, id).map(|old| old.consumer);
-        let moves = before.as_ref() != Some(&new.consumer);
-        if moves {
-            self.put_row(owned.named(&new.consumer), &[])?;
-        }
-        let [delivered, deliveries] = [new.delivered, new.deliveries].map(|it| it.to_string());
-        let values = [&new.consumer[..], delivered.as_bytes(), deliveries.as_bytes()];
-        let outcome = self.put_row(Kind::Pending.of(group).at(id), &values);
-        let loser = if outcome.is_ok() { before.as_ref() } else { Some(&new.consumer) };
-        if let Some(loser) = loser.filter(|_| moves) {
-            self.remove_row(owned.named(loser));
-        }
-        outcome
     }
 
     /// False if the entry was not pending.

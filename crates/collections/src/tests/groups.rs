@@ -1,0 +1,58 @@
+//! Consumer groups where memory runs out, and where their rows are forged. The first argument is the time.
+
+use super::Bench;
+use ringlane_types::ValueType;
+use ringlane_types::call::Function::*;
+
+fn stream() -> Bench {
+    let mut bench = Bench::new(ValueType::Stream);
+    (1..=200).for_each(|id| _ = bench.ask(XAdd, &format!("1 {id} field value")));
+    bench.ask(XGroupCreate, "1 group 0");
+    bench
+}
+
+#[test]
+fn a_delivery_that_runs_out_of_memory_changes_nothing() {
+    let (mut bench, mut roomy) = (stream(), stream());
+    for (function, arguments) in [
+        (XReadGroup, "2 group first 64 >"),
+        (XAutoClaim, &format!("3 group {} 0 0", "second".repeat(20))),
+        (XReadGroup, "4 group first 64 >"),
+    ] {
+        let before = bench.ask(Dump, "");
+        assert!(before.contains("group"));
+        for blocks in 0.. {
+            bench.memory.left = blocks;
+            if !bench.ask(function, arguments).starts_with("-OOM") {
+                assert!(blocks > 1, "it has never failed on its way");
+                break;
+            }
+            assert_eq!(bench.ask(Dump, ""), before);
+        }
+        roomy.ask(function, arguments);
+        assert_eq!(bench.ask(Dump, ""), roomy.ask(Dump, ""));
+    }
+}
+
+#[test]
+fn an_entry_that_is_named_twice_is_idle_once() {
+    let mut bench = stream();
+    bench.ask(XReadGroup, "2 group first 1 >");
+    assert_eq!(bench.ask(XClaim, "100 group second 50 1 1 JUSTID"), "*1 1-0");
+    assert_eq!(bench.ask(XClaim, "100 group third 0 1 1 JUSTID"), "*2 1-0 1-0");
+    assert_eq!(bench.ask(XPending, "100 group"), "*4 :1 1-0 1-0 *1 *2 third 1");
+}
+
+#[test]
+fn a_forged_name_is_not_multiplied() {
+    let id = "\0".repeat(16);
+    let row = |words: &[&str]| {
+        words.iter().fold(id.clone(), |row, word| format!("{row}${}\r\n{word}\r\n", word.len()))
+    };
+    let mut bench = Bench::new(ValueType::Stream);
+    let pending = row(&["group", "\x03", "", &id, &"x".repeat(50_000)]);
+    bench.ask(XLoad, &format!("{id} {} {pending}", row(&["group", "\x01", "", &id])));
+    (0..9).for_each(|_| _ = bench.ask(XLoad, &row(&["group", "\x03", "again", &id])));
+    let answer = bench.ask(XInfoStream, "1 FULL");
+    assert!(answer.contains("pel-count :10") && answer.len() < 1000, "{answer:.1000}");
+}
