@@ -51,6 +51,9 @@ struct List {
     turn: Option<(Instant, Option<Waiter>)>,
     /// Readers of a stream that were not called since they came or it changed.
     readers: Vec<Waiter>,
+    /// Readers that were called and have not said anything since, and whether the stream has changed meanwhile. They
+    /// are not called again until they do, or calls would pile up while changes come faster than attempts.
+    reading: BTreeMap<Waiter, bool>,
     /// Its entry in [`WaitingLists::due`].
     due_at: Option<Instant>,
 }
@@ -91,6 +94,9 @@ impl WaitingLists {
             list.readers.extend((value_type == ValueType::Stream).then_some(waiter));
         }
         list.places.insert(place, now);
+        if list.reading.remove(&waiter) == Some(true) {
+            list.readers.push(waiter);
+        }
         if list.has_turn(waiter) {
             list.turn = self.foreign_bytes_max.map(|_| (now.after(REST), None));
         }
@@ -104,6 +110,7 @@ impl WaitingLists {
                 self.foreign_bytes -= foreign_bytes(key, waiter);
             }
         }
+        list.reading.remove(&waiter);
         if list.has_turn(waiter) {
             list.turn = None;
         }
@@ -112,7 +119,9 @@ impl WaitingLists {
     /// Notes that a key has changed, and has elements.
     pub fn note_change(&mut self, key: &KeyBuf) {
         let Some(list) = self.by_key.get_mut(key) else { return };
-        list.readers = list.waiters(ValueType::Stream).collect();
+        let readers = list.waiters(ValueType::Stream);
+        list.readers = readers.filter(|reader| !list.reading.contains_key(reader)).collect();
+        list.reading.values_mut().for_each(|has_news| *has_news = true);
         list.turn.take_if(|(_, waiter)| waiter.is_none());
     }
 
@@ -136,7 +145,10 @@ impl WaitingLists {
         let Some(list) = self.by_key.get_mut(key) else { return false };
         let readers = std::mem::take(&mut list.readers);
         match stock {
-            Some((ValueType::Stream, _)) => readers.into_iter().for_each(call),
+            Some((ValueType::Stream, _)) => {
+                list.reading.extend(readers.iter().map(|reader| (*reader, false)));
+                readers.into_iter().for_each(call);
+            }
             Some((value_type, _)) if list.turn.is_none() => {
                 let first = list.waiters(value_type).next();
                 list.turn = first.inspect(|it| call(*it)).map(|_| (now.after(TURN), first));
@@ -248,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn all_readers_of_a_stream_are_called_once_for_each_change() {
+    fn all_readers_of_a_stream_are_called_after_a_change_once_they_have_answered() {
         let (mut lists, stock) = (WaitingLists::default(), Some((Stream, 2)));
         for expected in [&[1, 2][..], &[]] {
             (1..=2).for_each(|id| lists.list(&key(), waiter(id, None), Stream, Instant::default()));
@@ -256,5 +268,11 @@ mod tests {
         }
         lists.note_change(&key());
         assert_eq!(called(&mut lists, stock, 1), [1, 2]);
+        lists.note_change(&key());
+        assert!(called(&mut lists, stock, 2).is_empty(), "they are still reading");
+        for expected in [&[2][..], &[]] {
+            lists.list(&key(), waiter(2, None), Stream, Instant::default());
+            assert_eq!(called(&mut lists, stock, 3), expected);
+        }
     }
 }

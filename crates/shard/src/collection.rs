@@ -305,7 +305,7 @@ impl Shard {
         self.collections.awaited.clear();
     }
 
-    /// Takes a key for which somebody waits and that has got elements since.
+    /// Takes a key for which somebody waits and that has got elements since. It has to be awaited anew.
     #[inline]
     pub fn take_filled(&mut self) -> Option<KeyBuf> {
         self.collections.filled.pop()

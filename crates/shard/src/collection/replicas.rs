@@ -231,6 +231,8 @@ impl Shard {
     /// Notes that a key has got elements, for those who wait for some.
     pub(super) fn note_filled(&mut self, request: &Request<'_>) {
         if self.collections.awaited.contains(&request.hash) {
+            // Once is enough until they have been told, which goes through all readers of a stream.
+            self.collections.awaited.remove(&request.hash);
             self.collections.filled.push(request.full_key().into());
         }
     }

@@ -70,6 +70,17 @@ fn a_collection_is_no_string_and_gives_way_to_one() {
 }
 
 #[test]
+fn those_who_wait_hear_of_many_changes_once() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    for _ in 0..2 {
+        let hash = bench.shard.hash_key(b"a");
+        bench.shard.await_elements(hash, true);
+        (0..3).for_each(|_| _ = bench.ask("a", Function::XAdd, &["1", "*", "field", "value"]));
+        assert_eq!(std::iter::from_fn(|| bench.shard.take_filled()).count(), 1);
+    }
+}
+
+#[test]
 fn collections_of_all_sizes_live_beside_each_other_in_little_memory() {
     for eviction in [Eviction::Adaptive, Eviction::Lru, Eviction::None, Eviction::S3Fifo] {
         let mut bench = Bench::new(eviction, 6 << 20);
