@@ -246,6 +246,10 @@ fn encode_items(form: RespForm, mut rest: Data<'_>, has_pairs: bool, out: &mut i
             DataItem::Null if form.command.lacks_a_list() => {
                 encode_no_list(form, out);
             }
+            // The summary ends with the list of consumers.
+            DataItem::Null if form.command == RespCommand::XPending && rest.0.is_empty() => {
+                encode_no_list(form, out);
+            }
             DataItem::Null => out.bytes(b"$-1\r\n"),
             DataItem::Boolean(yes) => number(b":", yes.into(), out),
             DataItem::Map(pairs) => number(b"*", 2 * pairs as i64, out),
