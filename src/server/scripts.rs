@@ -37,7 +37,13 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
             Err(error) => Err(error.to_string()),
         };
         if let Err(why) = outcome {
-            log::warn!(kind = "snapshot"; "the functions in {} are not loaded: {why}", path.display());
+            // The next snapshot or change writes over it.
+            let aside = path.with_extension("refused");
+            let fate = match fs::copy(&path, &aside) {
+                Ok(_) => format!("a copy stays in {}", aside.display()),
+                Err(error) => format!("no copy could be made ({error})"),
+            };
+            log::warn!(kind = "snapshot"; "the functions in {} are not loaded: {why}; {fate}", path.display());
         }
     }
     Some(scripts)

@@ -108,6 +108,8 @@ pub struct ScriptRun {
     has_written: bool,
     calls: u32,
     long: Option<Arc<LongScript>>,
+    /// No limit of time applies.
+    is_patient: bool,
     /// Why it was interrupted.
     verdict: Option<&'static str>,
     /// Of `math.random`, if the command has brought one.
@@ -135,6 +137,7 @@ impl ScriptRun {
             has_written: false,
             calls: 0,
             long: None,
+            is_patient: false,
             verdict: None,
             seed: None,
         }
@@ -269,6 +272,7 @@ impl ScriptRun {
                 "ERR Script killed by user with FUNCTION KILL."
             }
             (Some(Fate::Killed), _) => "ERR Script killed by user with SCRIPT KILL.",
+            _ if self.is_patient => return,
             (_, Stage::Registering { .. }) if span > LOAD_TIME_LIMIT => "ERR FUNCTION LOAD timeout",
             _ if span > self.node.settings.time_limit => {
                 "ERR the script has run for longer than --script-time-limit allows"
@@ -499,12 +503,14 @@ impl ScriptRun {
 }
 
 impl Scripts {
-    /// Adds the libraries of a [dump](Scripts::dump), without pausing.
+    /// Adds the libraries of a [dump](Scripts::dump), without pausing. They were accepted one by one, so it does not
+    /// matter how long they take together, or on a busy machine.
     ///
     /// # Errors
     /// What FUNCTION RESTORE would answer.
     pub fn restore(self: &Arc<Self>, dump: &[u8]) -> Result<(), String> {
         let (mut run, mut arguments) = (ScriptRun::new(Arc::clone(self)), Vec::new());
+        run.is_patient = true;
         Arguments::push(&mut arguments, dump);
         run.begin(RespCommand::FunctionRestore, Arguments(&arguments), false);
         while run.resume() != ScriptStep::Done {}

@@ -10,12 +10,13 @@
 #if defined(ltable_c) || defined(lstring_c)
 /* In fiber.rs. It may pause, and never raises an error. */
 void ringlane_lua_count(size_t steps);
+
+/* lua.h has not come to this yet. */
+typedef LUA_NUMBER lua_Number;
 #endif
 
 #if defined(ltable_c)
 
-/* lua.h has not come to this yet. */
-typedef LUA_NUMBER lua_Number;
 #include "lmem.h"
 #include "ltable.h"
 
@@ -32,10 +33,23 @@ static inline Node **counted_link(Node **link) {
 
 #elif defined(lstring_c)
 
-/* A new string is compared with all of its length in its chain. */
+/* Nor to these. */
+typedef struct lua_Debug lua_Debug;
+typedef void (*lua_Hook)(lua_State *, lua_Debug *);
+#include "lstate.h"
+
+/* A new string passes all in its chain... */
+static inline TString *counted_string(GCObject *string) {
+  if (string->gch.next != NULL) ringlane_lua_count(1);
+  return &string->ts;
+}
+#undef rawgco2ts
+#define rawgco2ts(o) counted_string(o)
+
+/* ...and is compared with those of its length. */
 static inline int counted_memcmp(const void *one, const void *other, size_t bytes) {
   int order = memcmp(one, other, bytes);
-  if (order != 0) ringlane_lua_count(1 + bytes / 64);
+  if (order != 0 && bytes >= 64) ringlane_lua_count(bytes / 64);
   return order;
 }
 #undef memcmp

@@ -144,6 +144,45 @@ fn keys_that_collide_do_not_hold_a_core() {
 }
 
 #[test]
+fn strings_of_another_length_count_their_way_through_a_chain() {
+    // Where Lua puts a string while it has at most 16,384, if it looks at every `step`th byte.
+    let bucket = |text: &str, step| {
+        let mix = |sum: u32, byte: u8| sum ^ (sum << 5).wrapping_add((sum >> 2) + u32::from(byte));
+        text.bytes().rev().step_by(step).fold(text.len() as u32, mix) % (1 << 14)
+    };
+    let chain = bucket(&"0-".repeat(20), 2);
+    let [colliding, harmless] = [true, false].map(|collides| {
+        let numbers = (1_000_000..).map(|number: u32| number.to_string());
+        let numbers = numbers.filter(|text| (bucket(text, 1) == chain) == collides);
+        let numbers = numbers.take(20).collect::<Vec<_>>().join(", ");
+        let script = format!(
+            "local t = {{}} for i = 1, 3000 do t[i] = ('%020d'):format(i):gsub('.', '%0-') end
+            for _, number in ipairs({{{numbers}}}) do t[0] = number .. '' end"
+        );
+        let run = &mut ScriptRun::new(node_with(Duration::MAX));
+        assert_eq!(eval(run, &script), "_");
+        run.take_work()
+    });
+    // 20 times 3,000 steps are 480 requests.
+    assert!(colliding > harmless + 400, "{colliding} and {harmless}");
+}
+
+#[test]
+fn libraries_that_were_accepted_come_back_however_long_that_takes() {
+    let (before, after) = (node(), node());
+    let run = &mut ScriptRun::new(before.clone());
+    for name in ["a", "b", "c", "d"] {
+        // 150 ms of this clock.
+        let code = format!(
+            "#!lua name={name}\nfor i = 1, 2.5e6 do end redis.register_function('{name}', function() end)"
+        );
+        assert_eq!(ask(run, FunctionLoad, &[&code]), format!("$1 {name}"));
+    }
+    assert_eq!(after.restore(&before.dump()), Ok(()));
+    assert_eq!(after.dump(), before.dump());
+}
+
+#[test]
 fn no_loop_outlasts_the_time_limit() {
     let loops = [
         "while true do end",
