@@ -15,9 +15,15 @@ fn main() -> io::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     writeln!(io::stdout(), "cargo::rerun-if-changed=src/lua/metering.h")?;
+    // Some toolchains find the headers of the system by `CPATH`.
+    let mut headers = env::current_dir()?.join("src/lua").into_os_string();
+    if let Some(others) = env::var_os("CPATH").filter(|others| !others.is_empty()) {
+        headers.push(":");
+        headers.push(others);
+    }
     let status = Command::new(env::current_exe()?)
         .env("CFLAGS", format!("{flags} {FLAG}"))
-        .env("CPATH", env::current_dir()?.join("src/lua"))
+        .env("CPATH", headers)
         .status()?;
     Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
