@@ -40,7 +40,10 @@ impl Shard {
             }
             return self.call_collection(request, call, now);
         }
-        if matches!(call.function, Function::CopyOut | Function::Dump) {
+        if call.function == Function::Dump && self.is_busy(request.key, request.hash) {
+            return self.call_on_record(request, call, now);
+        }
+        if call.function == Function::CopyOut {
             self.finish_backlog(request.key, request.hash, now);
         }
         match call.function {

@@ -95,6 +95,17 @@ fn who_does_not_wait_for_a_backlog_finds_all_of_it_done_in_order() {
 }
 
 #[test]
+fn a_dump_comes_again_instead_of_finishing_a_backlog_in_its_turn() {
+    let mut bench = empty().filled();
+    bench.begin(Function::LRem, &["0", "usual"]);
+    let operation = Operation::Call(Call::new(Function::Dump, Arguments(b"")));
+    let request = Request { key: b"k", hash: bench.shard.hash_key(&b"k"[..]), operation };
+    let response = bench.shard.execute_as(&request.with_allowance(Allowance::of(1024)), 0, START);
+    assert!(matches!(response, Response::OverAllowance { .. }));
+    assert!(bench.shard.has_backlogs());
+}
+
+#[test]
 fn a_backlog_ends_with_its_collection() {
     let mut bench = empty().filled();
     let ticket = bench.begin(Function::LRem, &["0", "usual"]);
