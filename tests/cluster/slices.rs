@@ -115,6 +115,35 @@ fn other_tags_are_served_while_a_script_runs() {
 }
 
 #[test]
+fn a_script_that_never_settles_on_its_keys_times_out_where_one_replica_is_a_read_quorum() {
+    let flags = "--replicas 2 --write-quorum 2 --read-quorum 1 --scripts on --operation-timeout 3s";
+    let Some(cluster) = Cluster::form(2, &Vec::from_iter(flags.split(' '))) else { return };
+    let client = &mut cluster.nodes[0].client();
+    let members = Vec::from_iter((0..100).map(|it| it.to_string())).join(" ");
+    wait_for("the set", || ask(client, &format!("SADD {{r}} {members}")).starts_with(':'));
+    let script =
+        "return redis.call('incr', '{r}' .. table.concat(redis.call('srandmember', KEYS[1], -9)))";
+    assert!(run(client, "EVAL", script, "1 {r}")[0].starts_with('-'));
+    for node in &cluster.nodes {
+        assert_eq!(ask(&mut node.client(), "DBSIZE"), ":1");
+    }
+}
+
+#[test]
+fn a_collection_that_expires_under_a_step_is_no_lack_of_memory() {
+    let Some(cluster) = form(&THREE_COPIES) else { return };
+    let client = &mut cluster.nodes[0].client();
+    let filling = format!("RPUSH {{e}} {}", ["x"; 5000].join(" "));
+    for step in ["COPY {e} {e}copy REPLACE", "LREM {e} 0 x"] {
+        (0..10).for_each(|_| assert!(ask(client, &filling).starts_with(':')));
+        ask(client, "PEXPIRE {e} 15");
+        let told = say(client, &["MULTI", step, "EXEC"]).join(" ");
+        assert!([":0", ":1", ":50000"].contains(&&*told), "{step}: {told}");
+        ask(client, "DEL {e}");
+    }
+}
+
+#[test]
 fn what_needs_too_many_keys_or_too_much_memory_is_undone() {
     let Some(cluster) = form(&[&THREE_COPIES[..], &["--link-queue", "1m"]].concat()) else {
         return;

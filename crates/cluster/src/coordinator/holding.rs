@@ -157,6 +157,12 @@ impl Coordinator {
         Step::Wait
     }
 
+    /// Has an operation begin again in the next turn in which no tag is held.
+    pub(super) fn park_for_a_turn(&mut self, operation: &mut Operation) -> Step {
+        self.wake_parked();
+        self.park(operation)
+    }
+
     /// Like [`Coordinator::with`] for a lent operation, during a hold or after one has kept it waiting.
     #[cold]
     pub(super) fn run_beside_hold<S: ReplicaStore, O: Effects>(

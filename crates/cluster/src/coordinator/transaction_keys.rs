@@ -27,6 +27,8 @@ pub(super) struct Transaction {
     pub undo_bytes: usize,
     /// Bytes that are kept for it elsewhere, between two slices.
     pub run_bytes: usize,
+    /// How many of its runs have changed nothing.
+    pub failed_runs: u8,
     /// Whether an earlier run has just seen the versions that its keys have here.
     knows_versions: bool,
     /// What replicas are sent in the present phase: a list of [`Entry`].
@@ -106,6 +108,7 @@ impl Transaction {
                 keys,
                 undo_bytes: 0,
                 run_bytes: 0,
+                failed_runs: 0,
                 knows_versions: false,
                 entries: Vec::new(),
                 promised_in: 0,
@@ -138,6 +141,7 @@ impl Transaction {
     /// A run has changed nothing. If it `has_performed` steps, keys go that only earlier runs have come upon.
     pub(super) fn end_run(&mut self, has_performed: bool) {
         self.knows_versions = true;
+        self.failed_runs = self.failed_runs.saturating_add(1);
         let stays = |state: &KeyState| state.is_used || !state.is_discovered;
         if !has_performed || self.keys.iter().all(stays) {
             return;

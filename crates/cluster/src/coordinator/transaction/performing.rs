@@ -226,8 +226,7 @@ impl Coordinator {
         response.clear();
         self.perform_request(&mut steps.is_trial, work, request, response, turn)?;
         if let Ok(Response::Miss) = codec::decode_response(response) {
-            // It has found no memory, or its collection has gone meanwhile.
-            return Err(Refusal::NoMemory);
+            return Err(refusal_for_loss(key.get(), work, turn));
         }
         steps.later = ticket_in(response).map(|ticket| (key, ticket));
         Ok(steps.later.is_none())
@@ -334,6 +333,22 @@ impl Coordinator {
         *carried_bytes += chain.bytes();
         outcome.map(|()| Answered::Yes)
     }
+}
+
+/// Why a transaction ends whose step has failed half way through the large collection of `key`. If that has expired as
+/// the transaction found it, the next run finds none. Else memory was short.
+fn refusal_for_loss<S: ReplicaStore, O>(
+    key: Key<'_>,
+    Work { transaction, .. }: &Work<'_>,
+    turn: &mut Turn<'_, S, O>,
+) -> Refusal {
+    let state = transaction.place_of(key).ok().map(|at| &transaction.keys[at]);
+    let found = match state.and_then(|state| state.prior.as_ref()) {
+        Some(prior) => Some(prior.get()).filter(Record::is_large),
+        None => turn.store.read(key, turn.now),
+    };
+    let has_expired = found.is_some_and(|record| record.visible(turn.now).is_none());
+    if has_expired { Refusal::Overtaken } else { Refusal::NoMemory }
 }
 
 /// The ticket that an encoded response has in the place of an answer.

@@ -22,6 +22,9 @@ use ringlane_types::transaction::{TOO_LARGE, TransactionOutcome, steps_of};
 const SPARED_PART: u32 = 4;
 /// One that has spent its time waiting may still run for this part.
 const GRACE_PART: u32 = 16;
+/// So often it begins again at once; later in the next turn. Where a read quorum is this node alone nothing else makes
+/// it wait, and a script may come upon other keys in every run.
+const PROMPT_RERUNS_MAX: u8 = 2;
 
 const OTHER_TAG: &[u8] =
     b"-CROSSSLOT in a cluster all keys of a command have one {tag}: nothing was performed\r\n";
@@ -139,6 +142,9 @@ impl Coordinator {
         let is_written = outcome.is_ok() && transaction.keys(true).next().is_some();
         let data = match outcome {
             Ok(()) => Some(TransactionOutcome::Performed(&run.steps.answers).to_data()),
+            Err(Refusal::Overtaken) if transaction.failed_runs > PROMPT_RERUNS_MAX => {
+                return self.park_for_a_turn(operation);
+            }
             Err(Refusal::Overtaken) => return Step::Route,
             Err(Refusal::Busy) => return Step::End(Ending::Busy),
             Err(Refusal::Changed) => Some(TransactionOutcome::Changed.to_data()),

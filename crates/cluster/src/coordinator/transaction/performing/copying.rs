@@ -1,6 +1,8 @@
 //! The step that copies a value, for COPY, RENAME and MOVE. A large collection goes a piece at a time.
 
-use super::{Answered, Coordinator, Effects, Refusal, ReplicaStore, Steps, Turn, Work};
+use super::{
+    Answered, Coordinator, Effects, Refusal, ReplicaStore, Steps, Turn, Work, refusal_for_loss,
+};
 use ringlane_programs::Copying;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
@@ -24,7 +26,7 @@ impl Coordinator {
             unreachable!("the caller has looked")
         };
         if steps.program.is_some() {
-            return self.copy_pieces(steps, work, request, answer, turn);
+            return self.copy_pieces(steps, work, (source, request), answer, turn);
         }
         let record = self.attempts.disclose(source, turn.store, turn.now);
         let Some((record, live)) = record.as_ref().and_then(|it| Some((it, it.visible(turn.now)?)))
@@ -48,7 +50,7 @@ impl Coordinator {
             let event = if moves { KeyEvent::RenameTo } else { KeyEvent::CopyTo };
             let copying = Copying::new((source, request.full_key()), (false, true), event);
             steps.program = Some((Box::new(copying), self.settings.transaction_bytes_max));
-            return self.copy_pieces(steps, work, request, answer, turn);
+            return self.copy_pieces(steps, work, (source, request), answer, turn);
         }
         let call = |function, list| Command::Call(Call::new(function, Arguments(list)));
         let (mut copied, mut list) = (Vec::new(), Vec::new());
@@ -70,16 +72,15 @@ impl Coordinator {
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,
-        request: &Request<'_>,
+        (source, request): (Key<'_>, &Request<'_>),
         answer: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<Answered, Refusal> {
         let mut own = Vec::new();
         let answered = self.run_program(steps, work, request.database(), &mut own, turn)?;
         if let Answered::Yes = answered {
-            // Else the source has gone meanwhile, or the target has found no room.
             let Ok(Response::Data(Data(b":1\r\n"))) = codec::decode_response(&own) else {
-                return Err(Refusal::NoMemory);
+                return Err(refusal_for_loss(source, work, turn));
             };
             let stored = Response::Stored { cas: work.version.0, value_bytes: 0 };
             codec::append_response(&stored, answer);
