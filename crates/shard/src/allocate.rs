@@ -22,6 +22,8 @@ pub(super) const RESERVE_FROM_PAGES: u32 = 64;
 const REMOVED_BLOCKS: u32 = 32;
 /// Number of pages examined to find the cheapest.
 const CANDIDATE_PAGES: u32 = 64;
+/// An index that grows ahead of its load has one bucket for so many bytes of the shard at most.
+const BYTES_PER_WIDE_BUCKET: usize = 1 << 10;
 
 /// The parts of a shard that policies examine.
 macro_rules! view {
@@ -342,18 +344,34 @@ impl Shard {
     #[inline(never)]
     pub(super) fn split_buckets(&mut self, count: u32) {
         for _ in 0..count {
-            if !self.index.wants_split() {
+            // Without a page chains grow meanwhile; background work finds one.
+            if !self.index.wants_split() || !self.add_bucket() {
                 return;
             }
-            if self.index.needs_segment() {
-                let Some(page) = self.slab.assign_to_index() else {
-                    // Chains grow meanwhile; background work finds a page.
-                    return;
-                };
-                self.index.add_segment(page);
-            }
-            self.split_bucket();
         }
+    }
+
+    /// Grows the index ahead of its load, until the chain of `hash` has room. A snapshot has its keys in the order of
+    /// their hashes, so under the same secret its first ones all meet in a few chains.
+    #[cold]
+    pub(super) fn widen_index(&mut self, hash: KeyHash) {
+        for _ in self.index.bucket_count() as usize..self.slab.limit_bytes() / BYTES_PER_WIDE_BUCKET
+        {
+            if !self.index.is_chain_full(self.slab.memory(), hash) || !self.add_bucket() {
+                return;
+            }
+        }
+    }
+
+    /// False if there is no page for it.
+    #[inline]
+    fn add_bucket(&mut self) -> bool {
+        if self.index.needs_segment() {
+            let Some(page) = self.slab.assign_to_index() else { return false };
+            self.index.add_segment(page);
+        }
+        self.split_bucket();
+        true
     }
 
     /// Adds a bucket to the index, which has a page for it.

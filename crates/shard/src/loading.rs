@@ -85,6 +85,9 @@ impl Shard {
             let has_expired = saved.deadline.is_past(now) && saved.deadline != Deadline::PAST;
             return if has_expired { LoadOutcome::Expired } else { LoadOutcome::Done };
         }
+        if !self.index.has_room() {
+            self.widen_index(hash);
+        }
         let saved = &SavedItem { deadline: self.reprieve(record.key, saved, now), ..*saved };
         if saved.is_first {
             self.remove_record(key, hash);

@@ -82,6 +82,14 @@ fn fill_list(shard: &mut Shard, key: &str, count: usize) {
 }
 
 #[test]
+fn nothing_is_lost_under_the_secret_that_has_ordered_the_snapshot() {
+    let mut old = shard(4, Eviction::Lru, 1);
+    (0..30_000).for_each(|number| set(&mut old, &format!("key {number}"), b"v"));
+    let new = load(&save(&mut old, |_| {}), shard(4, Eviction::Lru, 1));
+    assert_eq!(new.gauges().items, 30_000);
+}
+
+#[test]
 fn every_type_comes_back_under_every_policy_with_what_it_had() {
     let mut old = shard(16, Eviction::Lru, 1);
     let deadline = Deadline::at(NOW.after(Duration::from_millis(5001)));
