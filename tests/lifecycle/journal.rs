@@ -13,6 +13,9 @@ use super::scratch;
 use super::snapshots::{converse, fill, redis, run, several_cores, stop, text, value};
 use super::steered_disk::SteeredDisk;
 
+#[path = "journal/transactions.rs"]
+mod transactions;
+
 /// A node's disk, and what it has said.
 struct Scene(SteeredDisk);
 
@@ -301,7 +304,9 @@ fn is_waiting(client: &mut Client) -> bool {
 
 /// A figure of the admin port, for which every core has to take a turn.
 fn metric(admin: u16, name: &str) -> f64 {
-    let body = http::ask(&mut connect(admin), "GET /metrics", "", b"").body;
+    // On a busy machine a turn that logs long values can outlast the patience of that port.
+    let mut answers = (0..30).map(|_| http::ask(&mut connect(admin), "GET /metrics", "", b""));
+    let body = answers.find(|answer| answer.status == 200).expect("all cores take turns").body;
     let text = String::from_utf8_lossy(&body);
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("no {name} in {text}"))

@@ -2,7 +2,8 @@
 //! keys have made of the databases.
 //!
 //! Replay ends where no transaction is logged in part. So that such positions come, whoever waits for one can hold
-//! back those that take locks: the others wait for nobody, and end.
+//! back those that take locks: the others wait for nobody, and end. So none counts as logged in part on its way up,
+//! where all that it can cause is the expiry of a key, which stands for itself.
 //!
 //! While the journal cannot be written, a transaction that writes is refused on its way up, when nothing has been
 //! done. One that has passed is performed to its end.
@@ -141,7 +142,8 @@ impl Engine {
             (journaling.layout, journaling.has_new_layout, has_logged) = (layout, true, true);
         }
         let was_open = transaction.is_open;
-        transaction.is_open = (was_open || has_logged) && !transaction.is_done();
+        transaction.is_open = (was_open || has_logged && is_descending) && !transaction.is_done();
+        debug_assert!(is_descending || !transaction.is_open, "it could be held back for ever");
         journaling.opened += i32::from(transaction.is_open) - i32::from(was_open);
         journaling.has_transacted |= has_logged || was_open != transaction.is_open;
         outcome
