@@ -108,6 +108,8 @@ pub(super) struct CoreState {
     pub(super) now: Instant,
     /// Until then requests of clients wait: CLIENT PAUSE, or the queue of the log is full.
     paused_until: Instant,
+    /// So much waits for the log that transactions and requests of other cores wait too.
+    pub(super) is_log_overrun: bool,
     /// Counters of connection events.
     pub(super) counters: ConnectionCounters,
     /// Node commands in progress that arrived at this core.
@@ -198,6 +200,7 @@ impl CoreState {
             connections: ConnectionTable::default(),
             now,
             paused_until: Instant::default(),
+            is_log_overrun: false,
             edge_stats: EdgeStats::default(),
             counters: ConnectionCounters::default(),
             node_commands: NodeCommands::default(),

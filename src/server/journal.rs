@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
-use std::sync::atomic::fence;
+use std::sync::atomic::{AtomicBool, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -134,7 +134,7 @@ impl JournalKeeper {
             let is_stuck =
                 is_taken && !writing.writer.is_whole() && writing.writer.whole() == whole;
             whole_at = if is_stuck { whole_at } else { Instant::now() };
-            self.shared.hold(&mut is_holding, is_stuck && whole_at.elapsed() >= patience);
+            self.hold(&mut is_holding, is_stuck && whole_at.elapsed() >= patience);
             if is_taken {
                 let syncs = match fsync {
                     Fsync::No => false,
@@ -191,7 +191,7 @@ impl JournalKeeper {
             if writing.intake.position() >= handed && (is_whole || self.node.is_stopping()) {
                 break Ok(is_whole);
             }
-            self.shared.hold(&mut is_holding, true);
+            self.hold(&mut is_holding, true);
             // Answers may wait for an earlier position.
             let is_owed = writing.writer.whole() > writing.writer.synced();
             let syncs = is_owed && self.shared.config.fsync == Fsync::Always;
@@ -200,7 +200,7 @@ impl JournalKeeper {
             }
             std::thread::sleep(SETTLE_EVERY);
         };
-        self.shared.hold(&mut is_holding, false);
+        self.hold(&mut is_holding, false);
         let is_whole = is_whole?;
         self.write(&mut writing, true).map_err(|error| self.failure(&error))?;
         if is_whole { Ok(writing) } else { Err(Unsettled::Stopping) }
@@ -244,10 +244,8 @@ impl JournalKeeper {
         counted.failures += u64::from(is_news && failure.is_some());
         counted.failure.clone_from(&failure);
         drop(counted);
-        for (awaits, bell) in self.shared.awaits_sync.iter().zip(&*self.node.doorbells) {
-            if has_advanced && awaits.swap(false, SeqCst) {
-                bell.ring();
-            }
+        if has_advanced {
+            self.wake_waiting(&self.shared.awaits_sync);
         }
         if is_news {
             self.announce(failure);
@@ -265,6 +263,20 @@ impl JournalKeeper {
             None => log::info!(kind = "log"; "the log can be written again"),
         }
         self.wake_cores();
+    }
+
+    fn hold(&self, is_holding: &mut bool, wants: bool) {
+        if self.shared.hold(is_holding, wants) {
+            self.wake_waiting(&self.shared.awaits_admission);
+        }
+    }
+
+    fn wake_waiting(&self, cores: &[AtomicBool]) {
+        for (awaits, bell) in cores.iter().zip(&*self.node.doorbells) {
+            if awaits.swap(false, SeqCst) {
+                bell.ring();
+            }
+        }
     }
 
     fn wake_cores(&self) {

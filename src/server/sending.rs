@@ -198,7 +198,9 @@ impl Sending {
     #[cold]
     pub(super) fn give_up(&mut self, synced: u64, core: &mut CoreState) {
         while let Some((token, output)) = self.held.last_uncleared(synced) {
-            core.connections.at(token.index).abort();
+            let connection = core.connections.at(token.index);
+            connection.lists.leave(List::AwaitingSync);
+            connection.abort();
             self.sent(core, token, output, SendOutcome::Failed(libc::EIO));
         }
     }

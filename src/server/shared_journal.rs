@@ -18,6 +18,8 @@ use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 
 /// Bytes in the queue beyond which cores take no requests.
 const QUEUE_BYTES_MAX: u64 = 32 << 20;
+/// Beyond these they also interrupt what they have taken: a few bytes of a request can have a long string logged.
+const OVERRUN_BYTES: u64 = 2 * QUEUE_BYTES_MAX;
 /// Bytes in the queue for which the writer is woken before its time.
 const GROUP_BYTES: u64 = 512 << 10;
 /// Bytes of the rings of all lanes while the writer keeps up, and the least of one.
@@ -39,6 +41,8 @@ pub(super) struct SharedJournal {
     pub(super) is_writer_idle: AtomicBool,
     /// For each core, whether it wants to be woken after the next sync.
     pub(super) awaits_sync: Box<[AtomicBool]>,
+    /// The same for when transactions are no longer held back.
+    pub(super) awaits_admission: Box<[AtomicBool]>,
     /// Positions: up to which the writer has taken the queue, and up to which changes are safe.
     taken: AtomicU64,
     pub(super) synced: AtomicU64,
@@ -63,6 +67,7 @@ impl SharedJournal {
             writer: OnceLock::new(),
             is_writer_idle: AtomicBool::new(false),
             awaits_sync: (0..cores).map(|_| AtomicBool::new(false)).collect(),
+            awaits_admission: (0..cores).map(|_| AtomicBool::new(false)).collect(),
             taken: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             is_failing: AtomicBool::new(false),
@@ -89,18 +94,31 @@ impl SharedJournal {
         self.is_full.load(Relaxed) && !self.is_failing()
     }
 
+    /// Whether what is under way has to wait too, also while the disk fails.
+    pub(super) fn is_overrun(&self) -> bool {
+        self.is_full.load(Relaxed) && self.queued_bytes() > OVERRUN_BYTES
+    }
+
     /// Whether transactions have to wait before they take locks.
     pub(super) fn is_holding(&self) -> bool {
         self.holders.load(Relaxed) > 0
     }
 
-    /// Begins or ends to hold transactions back, for a caller that remembers whether it does.
-    pub(super) fn hold(&self, is_holding: &mut bool, wants: bool) {
+    /// Begins or ends to hold transactions back, for a caller that remembers whether it does. True if it was the last
+    /// one that did.
+    pub(super) fn hold(&self, is_holding: &mut bool, wants: bool) -> bool {
         match (std::mem::replace(is_holding, wants), wants) {
             (false, true) => _ = self.holders.fetch_add(1, Relaxed),
-            (true, false) => _ = self.holders.fetch_sub(1, Relaxed),
+            (true, false) => return self.holders.fetch_sub(1, SeqCst) == 1,
             _ => {}
         }
+        false
+    }
+
+    /// Has `core` be woken when transactions are no longer held back. True if that is so already.
+    pub(super) fn await_admission(&self, core: usize) -> bool {
+        self.awaits_admission[core].store(true, SeqCst);
+        self.holders.load(SeqCst) == 0
     }
 
     /// Appends a turn of the core that has `lane`.

@@ -256,7 +256,7 @@ impl Worker {
         let now = core.now;
         let answered = self.mesh.answers(|to, response| core.complete(to, response)) > 0;
         let served = match &mut self.cluster {
-            _ if core.is_held_back() => 0,
+            _ if core.is_held_back() || core.is_log_overrun && core.is_paused() => 0,
             None => self.mesh.serve(&mut core.engine, now, &mut NoPeers),
             Some(cluster) => self.mesh.serve(&mut core.engine, now, &mut cluster.links),
         };

@@ -447,7 +447,8 @@ impl Engine {
             if *budget == 0 || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
             {
                 self.transactions.locking.push_front(transaction);
-                return true;
+                // Whoever holds it back wakes the core.
+                return *budget == 0;
             }
             match self.advance_as_change(&mut transaction, now, budget) {
                 Ok(core) => {

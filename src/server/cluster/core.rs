@@ -117,7 +117,7 @@ impl CoreCluster {
     /// any.
     pub(in crate::server) fn coordinate(&mut self, core: &mut CoreState, mesh: &mut Mesh) -> bool {
         let now = core.now;
-        if core.engine.next_deadline().is_some_and(|at| at <= now) {
+        if core.engine.next_deadline().is_some_and(|at| at <= now) && !core.is_log_overrun {
             if let Some(flushed) = core.engine.due_flush(now, &mut self.links) {
                 report(CoreEvent::Flush(flushed), mesh);
             }

@@ -73,6 +73,9 @@ impl CoreState {
         mesh: &mut Mesh,
         links: Option<&mut LinkTable>,
     ) -> bool {
+        if self.is_log_overrun {
+            return false;
+        }
         let here = self.engine.config().core;
         let mut home = Vec::new();
         let mut budget = REQUESTS_PER_TURN;

@@ -99,7 +99,7 @@ impl CoreState {
 
     /// Whether the requests of all clients wait.
     #[inline]
-    pub(super) fn is_paused(&self) -> bool {
+    pub(in crate::server) fn is_paused(&self) -> bool {
         self.now < self.paused_until
     }
 

@@ -4,7 +4,8 @@
 //! whichever core has made them, while the core goes on with further requests. Messages to other cores are never held.
 //! They leave after the hand-over, so the core that turns one into an answer finds the change among those so far.
 //!
-//! While the queue is full, all cores let requests wait where they are, and go on with the rest of their turns.
+//! While the queue is full, all cores let requests wait where they are, and go on with the rest of their turns. If it
+//! grows further, transactions and requests of other cores wait as well: the writer needs neither to empty it.
 //!
 //! Refused: holding only the answers that tell of a change which is not synced, for which every read would have to
 //! look up its key among those changes, and every message between cores carry a position.
@@ -40,6 +41,9 @@ impl CoreJournal {
     pub(super) fn instruct(&mut self, core: &mut CoreState) {
         let refuses = self.shared.is_failing() && core.node.config.cluster.is_none();
         core.engine.heed_journal(refuses, self.shared.is_holding());
+        // A node that stops does not wait for a disk to be mended.
+        core.is_log_overrun =
+            self.shared.is_overrun() && !(self.shared.is_failing() && core.node.is_stopping());
         if self.shared.is_full() {
             self.paused_until = core.now.after(Duration::from_millis(1));
             core.pause_until(self.paused_until);
@@ -56,7 +60,7 @@ impl Worker {
         }
     }
 
-    /// Has the core be woken when sends that it holds may leave. True if it can go on at once.
+    /// Has the core be woken when sends that it holds may leave, or transactions begin. True if it can go on at once.
     #[inline]
     pub(super) fn await_journal(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| self.can_go_on(journal))
@@ -92,6 +96,8 @@ impl Worker {
         let awaited = self.sending.awaited().into_iter().chain(of_links).min();
         awaited.is_some_and(|position| position <= journal.shared.await_sync(self.doorbell))
             || self.core.now < journal.paused_until && !journal.shared.is_full()
+            || !self.core.engine.shard.admits_transactions()
+                && journal.shared.await_admission(self.doorbell)
     }
 }
 

@@ -115,6 +115,11 @@ impl Coordinator {
         self.timers.is_due(Timer::Slices, Instant::default())
     }
 
+    /// Whether such a transaction has begun. If none has, the next one waits until the store admits it.
+    pub fn holds_tag(&self) -> bool {
+        self.holding.is_active()
+    }
+
     /// Holds and reserves the tag of `task`, whose `run` goes on in the next turn.
     pub(super) fn hold_for_steps(&mut self, task: &Task, run: Run) {
         if !self.holding.reserved.iter().any(|(_, id)| *id == task.id) {

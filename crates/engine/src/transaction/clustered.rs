@@ -247,7 +247,9 @@ impl Engine {
     #[inline]
     pub fn has_transactions_to_replicate(&self) -> bool {
         !self.transactions.replicating.ready.is_empty()
-            || self.coordinator().is_some_and(|coordinator| coordinator.has_slices())
+            || self.coordinator().is_some_and(|it| {
+                it.has_slices() && (it.holds_tag() || self.shard.admits_transactions())
+            })
     }
 
     /// Works on the transactions of a cluster, as [`Engine::advance_transactions`] does on those of a node.

@@ -432,6 +432,11 @@ impl Engine {
         if self.is_refused_by_cluster(&mut transaction, execution.purpose == Purpose::Execute) {
             return execution.come_home(transaction);
         }
+        if self.shard.has_journal() && self.cluster_part.is_none() {
+            // Each request can have a long string logged.
+            let part = &mut transaction.parts[0];
+            part.may_take_long |= part.requests.count() > crate::BATCH;
+        }
         let is_free = self.cluster_part.is_none() && self.transactions.are_none();
         if core == here && transaction.is_short() && is_free {
             // Watchers are told with its answers, as of one that travels.
