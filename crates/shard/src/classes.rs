@@ -1,7 +1,7 @@
 //! Slab classes: the chunk sizes, and the class of an item.
 //!
 //! Steps of 8 bytes up to 256, where a step is a large share of the item, then 16 sizes per
-//! doubling up to 2 KiB and 8 above, so that at most an eighth of a chunk is wasted. A shard with
+//! doubling up to 1 KiB and 8 above, so that at most an eighth of a chunk is wasted. A shard with
 //! few pages has 4 per doubling: each class in use occupies at least one page. Every size is
 //! stretched to fill its page evenly, and sizes that then coincide are merged.
 
@@ -33,7 +33,7 @@ impl ClassTable {
             size += match size {
                 _ if coarse => (doubling / 4).max(8),
                 0..256 => 8,
-                256..2048 => doubling / 16,
+                256..1024 => doubling / 16,
                 _ => doubling / 8,
             };
         }
