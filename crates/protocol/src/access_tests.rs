@@ -143,8 +143,9 @@ fn plain(spec: &CommandSpec) -> String {
     }
     let words = words.split_whitespace().take_while(|word| !word.starts_with(['|', '.']));
     // COPY refuses to copy a key to itself.
-    let words = words.enumerate().map(|(position, word)| match word.trim_end_matches('.') {
-        "KEY" => ["k", "l", "m"][position],
+    let mut keys = ["k", "l", "m"].into_iter();
+    let words = words.map(|word| match word.trim_end_matches('.') {
+        "KEY" => keys.next().expect("no row names more"),
         "FLAG" => "",
         "NUMKEYS" => "1",
         // What DUMP returns for 8.
