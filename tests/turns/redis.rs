@@ -339,7 +339,8 @@ fn encode(commands: &str) -> Vec<u8> {
         "{gets}" => command(&["GET", "a"]).repeat(100_000),
         line => command(&line.split(' ').flat_map(words).collect::<Vec<_>>()),
     };
-    commands.split("; ").flat_map(encode).collect()
+    // Byte by byte, megabytes for each command would take minutes.
+    commands.split("; ").map(encode).collect::<Vec<Vec<u8>>>().concat()
 }
 
 /// Sends commands, and reads until all are answered or the server closes.
