@@ -11,6 +11,7 @@ copy takes, the longest turn of its senders and of its receiver, and the same fo
 import argparse
 import sys
 import time
+from contextlib import contextmanager
 from types import SimpleNamespace
 
 from cluster import QUORUM, free_port
@@ -120,6 +121,24 @@ def move(options, nodes, client, kind):
     client.ask("DEL", kind)
 
 
+@contextmanager
+def three_nodes(options, *further_flags):
+    """A settled cluster of `options.server`, with one core a node, on `options.cpus` if these are named."""
+    addresses, nodes = [f"127.0.0.1:{free_port()}" for _ in NAMES], []
+    try:
+        for at, (name, address) in enumerate(zip(NAMES, addresses)):
+            flags = ["-t", "1", *further_flags, "--busy-poll", "0", "--node-id", name, *QUORUM]
+            flags += ["--cluster-listen", address, "--join", ",".join(addresses)]
+            flags += ["--cpus", options.cpus.split(",")[at]] if options.cpus else []
+            nodes.append(Node([options.server, *flags]))
+        settle(nodes)
+        yield nodes
+    finally:
+        for node in nodes:
+            node.process.kill()
+            node.process.wait()
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("server")
@@ -130,22 +149,11 @@ def main():
     parser.add_argument("--memory", default="1536", help="MiB of each node")
     parser.add_argument("--cpus", help="one for each node, such as 0,1,2: turns are too long if they share one")
     options = parser.parse_args()
-    addresses, nodes = [f"127.0.0.1:{free_port()}" for _ in NAMES], []
-    try:
-        for at, (name, address) in enumerate(zip(NAMES, addresses)):
-            flags = ["-t", "1", "-m", options.memory, "--busy-poll", "0", "--node-id", name, *QUORUM]
-            flags += ["--cluster-listen", address, "--join", ",".join(addresses)]
-            flags += ["--cpus", options.cpus.split(",")[at]] if options.cpus else []
-            nodes.append(Node([options.server, *flags]))
-        settle(nodes)
+    with three_nodes(options, "-m", options.memory) as nodes:
         client = Client(nodes[0])
         push(options, nodes, client)
         for kind in options.types.split(","):
             move(options, nodes, client, kind)
-    finally:
-        for node in nodes:
-            node.process.kill()
-            node.process.wait()
 
 
 if __name__ == "__main__":

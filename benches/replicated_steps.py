@@ -9,9 +9,7 @@ Turns are too long if nodes share a CPU: name one for each with --cpus.
 import argparse
 import time
 
-from cluster import QUORUM, free_port
-from replicated_collections import ADDING, NAMES, Client, fill, longest_turn, settle, watch_turns
-from rolling_restart import Node
+from replicated_collections import ADDING, Client, fill, longest_turn, three_nodes, watch_turns
 
 SETTING = "for i = 1, ARGV[1] do redis.call('set', KEYS[1] .. i, i) end return 1"
 PUSHING = "for i = 1, ARGV[1] do redis.call('rpush', KEYS[1], i) end return 1"
@@ -44,19 +42,8 @@ def main():
     parser.add_argument("--keys", type=int, default=6000)
     parser.add_argument("--cpus", help="one for each node, such as 0,1,2")
     options = parser.parse_args()
-    addresses, nodes = [f"127.0.0.1:{free_port()}" for _ in NAMES], []
-    try:
-        for at, (name, address) in enumerate(zip(NAMES, addresses)):
-            flags = ["-t", "1", "-m", "1024", "--busy-poll", "0", "--scripts", "on", "--node-id", name, *QUORUM]
-            flags += ["--cluster-listen", address, "--join", ",".join(addresses)]
-            flags += ["--cpus", options.cpus.split(",")[at]] if options.cpus else []
-            nodes.append(Node([options.server, *flags]))
-        settle(nodes)
+    with three_nodes(options, "-m", "1024", "--scripts", "on") as nodes:
         measure(options, nodes)
-    finally:
-        for node in nodes:
-            node.process.kill()
-            node.process.wait()
 
 
 if __name__ == "__main__":
