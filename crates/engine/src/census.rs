@@ -4,21 +4,30 @@ use crate::cluster::{CensusAsker, PeerOutbox};
 use crate::{Batch, Engine, Session};
 use ringlane_cluster::coordinator::Census;
 use ringlane_protocol::Decoder;
-use ringlane_types::key::Key;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::program::ProgramCall;
 use ringlane_types::time::Instant;
 
 impl Engine {
     /// Has the connection remember that it writes these keys, if it can ask for their replicas later.
     #[inline]
-    pub(crate) fn note_written<'k>(
-        &self,
-        session: &mut Session,
-        keys: impl IntoIterator<Item = Key<'k>>,
-    ) {
+    pub fn note_written<'k>(&self, session: &mut Session, keys: impl IntoIterator<Item = Key<'k>>) {
         if let Decoder::Resp(decoder) = &mut session.decoder
             && self.coordinator().is_some_and(|coordinator| !coordinator.keeps_one_copy())
         {
             keys.into_iter().for_each(|key| decoder.written_keys().note(key));
+        }
+    }
+
+    /// The same for the keys that a program may change.
+    pub fn note_changed_by(
+        &self,
+        session: &mut Session,
+        call: ProgramCall<'_>,
+        database: Database,
+    ) {
+        if self.coordinator().is_some() {
+            self.note_written(session, call.changed_keys().map(|bytes| Key { database, bytes }));
         }
     }
 

@@ -200,6 +200,11 @@ impl<'b> ProgramCall<'b> {
         self.kind.takes() || self.target().is_some()
     }
 
+    /// The keys that it may change.
+    pub fn changed_keys(self) -> impl Iterator<Item = &'b [u8]> {
+        self.kind.takes().then(|| self.sources()).into_iter().flatten().chain(self.target())
+    }
+
     /// The patterns of SORT from which keys are made.
     pub fn patterns(self) -> impl Iterator<Item = &'b [u8]> {
         let is_sort = matches!(self.kind, ProgramKind::Sort | ProgramKind::SortRo);

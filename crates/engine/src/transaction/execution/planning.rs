@@ -166,7 +166,7 @@ impl Engine {
         Ok(true)
     }
 
-    /// Notes the keys of a program for a client that wants to hear when what it has read changes.
+    /// Notes the keys of a program: for a client that wants to hear when what it has read changes, and for WAIT.
     pub(super) fn note_keys_of(
         &mut self,
         session: &mut Session,
@@ -176,6 +176,8 @@ impl Engine {
         if form.is_tracked() && !call.writes() {
             call.keys().for_each(|key| self.note_read(session, key));
         }
+        let database = resp(&mut session.decoder).database();
+        self.note_changed_by(session, call, database);
     }
 
     fn plan_request(

@@ -51,6 +51,10 @@ impl Engine {
         if form.is_tracked() {
             command.script_keys(arguments).for_each(|key| self.note_read(session, key));
         }
+        if self.cluster_part.is_some() && command.spec().command.access_max > Access::Read {
+            let keys = command.script_keys(arguments).map(|bytes| Key { database, bytes });
+            self.note_written(session, keys);
+        }
         let user = session.user.as_ref().filter(|user| user.limited_rights().is_some()).cloned();
         let mut call =
             ScriptCall { command, arguments, version3: form.version3, database, user, cores: 0 };
