@@ -278,6 +278,46 @@ fn no_client_keeps_what_has_changed_under_its_prefix() {
     check(&["-t", "2"], "CLIENT TRACKING ON BCAST PREFIX key:");
 }
 
+#[test]
+fn what_scripts_and_waits_have_read_is_not_kept_either() {
+    let server = Server::start(&["-t", "2", "--scripts", "on"]);
+    let mut other = server.connect();
+    for read in ["EVAL return(redis.call('xlen',KEYS[1])) 1 log", "XREAD BLOCK 1 STREAMS log $"] {
+        let mut client = CachingClient::new(server.address(), "CLIENT TRACKING ON");
+        client.socket.write_all(&command(&Vec::from_iter(read.split(' ')))).expect("open");
+        client.asked.push(b"log".to_vec());
+        client.catch_up();
+        other.send(&command(&["XADD", "log", "*", "a", "b"]));
+        while client.kept.contains_key(b"log".as_slice()) {
+            assert!(client.listen(Duration::from_secs(20)), "it keeps the answer of {read}");
+        }
+    }
+}
+
+#[test]
+fn a_client_that_waits_for_an_element_is_told_meanwhile() {
+    let server = Server::start(&["-t", "2"]);
+    let mut client = CachingClient::new(server.address(), "CLIENT TRACKING ON");
+    client.ask_for(vec![b"key".to_vec()]);
+    client.socket.write_all(&command(&["BLPOP", "queue", "0"])).expect("open");
+    let mut other = server.connect();
+    server.wait_for("it waits", |server| {
+        let mut asker = server.connect();
+        asker.send(&[command(&["INFO", "clients"]), command(&["QUIT"])].concat());
+        String::from_utf8_lossy(&asker.rest()).contains("blocked_clients:1")
+    });
+    other.store("key", b"new");
+    while client.told == 0 {
+        assert!(client.listen(Duration::from_secs(20)), "it is told");
+    }
+    client.asked.push(b"queue".to_vec());
+    let mut producer = server.connect();
+    producer.send(&command(&["RPUSH", "queue", "job"]));
+    client.catch_up();
+    let popped = [&b"queue"[..], b"job"].map(|word| Value::Text(word.to_vec()));
+    assert_eq!(client.kept[b"queue".as_slice()], Value::List(popped.to_vec()));
+}
+
 /// Four nodes of two cores: each lacks some keys, whatever the copies and quorums are.
 fn cluster([copies, writes, reads]: [&str; 3]) -> Option<Cluster> {
     let quorums = ["--replicas", copies, "--write-quorum", writes, "--read-quorum", reads];

@@ -36,6 +36,19 @@ fn all_replicas_are_counted_after_writes_of_any_kind_through_any_node() {
 }
 
 #[test]
+fn keys_that_blocking_pops_have_changed_are_asked_about() {
+    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    // A key that is too long for WAIT shows that it is covered, without a replica that lags.
+    let long = format!("{{t}}{}", "k".repeat(2000));
+    for write in ["BLPOP {t}none LONG 0", "BLMPOP 0 2 {t}none LONG LEFT"] {
+        say(&mut cluster.nodes[0].client(), &[&format!("RPUSH {long} 1")]);
+        let told =
+            say(&mut cluster.nodes[0].client(), &[&write.replace("LONG", &long), "WAIT 2 0"]);
+        assert!(told[0].starts_with("-ERR WAIT"), "{write}: {told:?}");
+    }
+}
+
+#[test]
 fn a_replica_that_lacks_the_write_is_not_counted_but_waited_for() {
     for flags in [THREE_COPIES, ONE_OF_THREE] {
         let Some(mut cluster) = Cluster::form(3, &flags) else { return };

@@ -216,6 +216,16 @@ impl Engine {
     /// Writes messages that wait for a connection to its output, as far as there is room. What is left
     /// is to be tried again when something was sent or answered ([`Session::has_messages`]).
     pub fn deliver(&mut self, session: &mut Session, out: &mut impl BoundedOutput) {
+        self.deliver_pushes(session, false, out);
+    }
+
+    /// The same. If the client `is_blocked`, as by BLPOP, they do not wait for that answer, which may never come.
+    pub fn deliver_pushes(
+        &mut self,
+        session: &mut Session,
+        is_blocked: bool,
+        out: &mut impl BoundedOutput,
+    ) {
         let Some(id) = session.subscriber else { return };
         let Decoder::Resp(decoder) = &session.decoder else { return };
         let version3 = decoder.is_version3();
@@ -226,7 +236,12 @@ impl Engine {
         {
             // Version 2 has no place for these.
             if version3 || !ringlane_pubsub::is_invalidation(&push) {
-                self.answer(&mut session.pipeline, out, |out| encode_push(&push, version3, out));
+                let write = |out: &mut dyn Output| encode_push(&push, version3, out);
+                // Such a command begins when all others are answered.
+                match is_blocked && session.pipeline.len() == 1 {
+                    true => write(out),
+                    false => self.answer(&mut session.pipeline, out, write),
+                }
             }
             session.has_messages = self.pubsub.has_messages(id);
         }

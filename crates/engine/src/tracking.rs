@@ -108,6 +108,13 @@ impl Engine {
         }
     }
 
+    /// Tells a connection that it may not keep what it has just been answered of a key, which was not noted before.
+    pub fn decline_read(&mut self, session: &Session, key: &[u8]) {
+        if let Some(id) = session.subscriber {
+            self.pubsub.decline_to_track(id, key);
+        }
+    }
+
     /// Notes one key that a connection is about to read.
     pub(super) fn note_read(&mut self, session: &Session, key: &[u8]) {
         if let Some(id) = session.subscriber {

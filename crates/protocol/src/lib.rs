@@ -182,7 +182,9 @@ impl Step<'_> {
 
     /// Notes that the client wants to hear when a key that this reads changes.
     pub(crate) fn mark_tracked(&mut self) {
-        if let Step::Request { reply, .. } | Step::Transaction { reply, .. } = self
+        if let Step::Request { reply, .. }
+        | Step::Transaction { reply, .. }
+        | Step::Admin { reply, .. } = self
             && let ReplyForm::Resp(form) = &mut reply.form
         {
             *form = form.tracked();

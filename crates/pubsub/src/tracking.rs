@@ -64,10 +64,14 @@ impl PubSub {
                     let other = self.tracked.name(other).clone();
                     self.invalidate_key(&other, 0);
                 }
-                // It may not keep what it has read.
-                Err(_) => return self.queue_for(&[id.slot()], 0, &frame::invalidation(Some(key))),
+                Err(_) => return self.decline_to_track(id, key),
             }
         }
+    }
+
+    /// Tells a subscriber that it may not keep what it has read of a key.
+    pub fn decline_to_track(&mut self, id: SubscriberId, key: &[u8]) {
+        self.queue_for(&[id.slot()], 0, &frame::invalidation(Some(key)));
     }
 
     /// Tells a subscriber of all changes of keys that begin with `prefix`.

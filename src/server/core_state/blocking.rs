@@ -23,10 +23,10 @@ use ringlane_engine::{PLACE_BYTES, RENEW_EVERY, Transaction, WaitingLists};
 use ringlane_protocol::resp::{PopQuery, ProgramQuery, encode_no_list};
 use ringlane_protocol::{ReplyForm, encode};
 use ringlane_types::ValueType;
-use ringlane_types::call::Function;
+use ringlane_types::call::{Arguments, Function};
 use ringlane_types::data::Data;
 use ringlane_types::key::{Database, KeyBuf};
-use ringlane_types::program::ProgramKind;
+use ringlane_types::program::{ProgramCall, ProgramKind};
 use ringlane_types::request::{Allowance, Response};
 use ringlane_types::time::Instant;
 
@@ -163,6 +163,8 @@ struct Waiting {
     /// Another client has ended its wait, with an error or not.
     is_unblocked: Option<bool>,
     is_listed: bool,
+    /// It wants to hear when what it has read changes.
+    is_tracked: bool,
 }
 
 impl Waiting {
@@ -183,6 +185,7 @@ impl CoreState {
         &mut self,
         (token, sequence): (Token, u32),
         WaitQuery(taking, keys, millis): WaitQuery,
+        form: ReplyForm,
         mesh: &mut Mesh,
     ) {
         let bytes = taking.counted_bytes(&keys);
@@ -214,6 +217,7 @@ impl CoreState {
             has_news: false,
             is_unblocked: None,
             is_listed: false,
+            is_tracked: matches!(form, ReplyForm::Resp(form) if form.is_tracked()),
         };
         self.waits.clients.insert(id, client);
         self.attempt(id, 0, mesh);
@@ -337,6 +341,7 @@ impl CoreState {
             connection.lists.leave(List::Blocked);
             connection.set_collected(0);
         }
+        self.note_keys_of_wait(&client, response.is_some());
         if client.is_listed {
             for key in client.keys {
                 self.tell_lister(key, |key| WaitNote::Forget(client.waiter, key), mesh);
@@ -353,6 +358,27 @@ impl CoreState {
                     encode_no_list(form, &mut out);
                 }
             }),
+        }
+    }
+
+    /// Notes what a wait that ends has read, and what it may have changed if it `has_answer`.
+    fn note_keys_of_wait(&mut self, client: &Waiting, has_answer: bool) {
+        let Some(connection) = self.connections.named(client.token) else { return };
+        let session = &mut connection.session;
+        // Pushes overtake its answer, so one about these keys could have come too early.
+        if client.is_tracked {
+            client.keys.iter().for_each(|key| self.engine.decline_read(session, &key.bytes));
+        }
+        match &client.taking {
+            _ if !has_answer => {}
+            Taking::Function(_) => {
+                let key = client.asked.and_then(|at| client.keys.get(at));
+                self.engine.note_written(session, key.map(KeyBuf::get));
+            }
+            Taking::Program(kind, database, arguments) => {
+                let call = ProgramCall { kind: *kind, arguments: Arguments(arguments) };
+                self.engine.note_changed_by(session, call, *database);
+            }
         }
     }
 

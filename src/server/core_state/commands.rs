@@ -226,7 +226,7 @@ impl CoreState {
                 let swap = Transaction::swap(client, databases, self.core_count());
                 mesh.send(0, CoreMessage::Transaction(swap));
             }
-            CommandPlan::Wait(query) => self.begin_wait((token, sequence), query, mesh),
+            CommandPlan::Wait(query) => self.begin_wait((token, sequence), query, reply.form, mesh),
             CommandPlan::AwaitReplicas(query) => {
                 self.await_replicas((token, sequence), query, mesh)
             }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use log::Level;
 
 use super::CoreState;
-use crate::server::connection::Life;
+use crate::server::connection::{Life, List};
 use crate::server::core_message::{CoreMessage, ReplyTo};
 use crate::server::mesh::Mesh;
 use ringlane_engine::MESSAGES_PER_REQUEST;
@@ -123,7 +123,8 @@ impl CoreState {
         }
         connection.out.ensure_buffer(&mut self.spare_outputs);
         let before = connection.out.bytes_to_send();
-        self.engine.deliver(&mut connection.session, &mut connection.out);
+        let is_blocked = connection.lists.contains(List::Blocked);
+        self.engine.deliver_pushes(&mut connection.session, is_blocked, &mut connection.out);
         let bytes = connection.out.bytes_to_send() - before;
         self.mark_dirty(index);
         bytes

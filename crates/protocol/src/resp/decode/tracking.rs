@@ -211,9 +211,9 @@ impl RespDecoder {
         if tracked.mode == TrackingMode::Off {
             return;
         }
-        let reads = self
-            .command
-            .is_some_and(|it| it == Exec || it.spec().command.access_max == Access::Read);
+        let reads = self.command.is_some_and(|it| {
+            it == Exec || it.runs_script() || it.spec().command.access_max == Access::Read
+        });
         if tracked.holds() && reads {
             step.mark_tracked();
         }
