@@ -204,7 +204,7 @@ impl CoreState {
             edge_stats: EdgeStats::default(),
             counters: ConnectionCounters::default(),
             node_commands: NodeCommands::default(),
-            publications: Publications::new(),
+            publications: Publications::default(),
             changes: VecDeque::new(),
             is_held_back: false,
             is_behind: false,

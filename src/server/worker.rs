@@ -402,6 +402,7 @@ impl Worker {
             cluster.report_keys(&self.core, &mut self.mesh);
             self.core.review_replica_waits(&mut self.mesh);
             self.core.look_for_news();
+            self.core.release_publishers();
         }
         let CoreState { now, poll_policy, engine, .. } = &self.core;
         let shared_requests = engine.traffic.forwarded + engine.traffic.served;

@@ -24,6 +24,39 @@ fn expect(client: &mut Client, lines: &[&str]) {
 }
 
 #[test]
+fn a_publisher_waits_for_a_full_link_and_each_message_crosses_it_once() {
+    let flags = ["--cpus", "0,0", "--link-queue", "1MiB", "--subscriber-queue", "32MiB"];
+    let Some(cluster) = Cluster::form(2, &[&flags[..], &["--connection-memory", "1GiB"]].concat())
+    else {
+        return;
+    };
+    let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+    send(&mut subscriber, &["SUBSCRIBE", "news"]);
+    expect(&mut subscriber, &["*3", "subscribe", "news", ":1"]);
+    let message = |number: usize| format!("{number:0>60000}").repeat(4);
+    for number in 0..MESSAGES {
+        send(&mut publisher, &["PUBLISH", "news", &message(number)]);
+    }
+    (0..MESSAGES).for_each(|_| assert_eq!(publisher.line(), ":0"));
+    for number in 0..MESSAGES {
+        expect(&mut subscriber, &["*3", "message", "news", &message(number)]);
+    }
+    assert_eq!(cluster.nodes[0].figure("messages_published"), MESSAGES as u64);
+}
+
+#[test]
+fn a_publisher_goes_on_when_a_node_that_hangs_is_declared_dead() {
+    let Some(mut cluster) = Cluster::form(3, &["--link-queue", "1MiB"]) else { return };
+    let (mut publisher, message) = (cluster.nodes[0].client(), "x".repeat(300_000));
+    cluster.nodes[2].freeze();
+    for _ in 0..MESSAGES {
+        send(&mut publisher, &["PUBLISH", "news", &message]);
+        assert_eq!(publisher.line(), ":0");
+    }
+    cluster.nodes[2].resume();
+}
+
+#[test]
 fn every_subscriber_of_every_node_gets_each_message_once_and_in_order() {
     let Some(cluster) = Cluster::form(3, &["--cpus", "0,0"]) else { return };
     let nodes = || cluster.up().flat_map(|node| std::iter::repeat_n(node, SUBSCRIBERS));

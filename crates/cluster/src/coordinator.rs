@@ -492,6 +492,15 @@ impl Coordinator {
         self.begin_queued(turn);
     }
 
+    /// Whether a message of so many `bytes` would be missed by a node that is present, as too much is queued for it.
+    pub fn would_drop(&self, channel: &[u8], bytes: usize, effects: &mut impl Effects) -> bool {
+        self.topology.linked().any(|(node, facts)| {
+            let to = Peer { node, core: facts.core_of(channel) };
+            self.topology.is_present(node, facts.boot)
+                && matches!(effects.request_buffer(to, channel.len() + bytes), PeerBuffer::Full)
+        })
+    }
+
     /// Sends a message to the subscribers of all other nodes, once to each: to the core there that its
     /// channel's name chooses, so that messages of one channel stay in order, but for one long enough to
     /// be sent in pieces ([`LONG_BYTES`](crate::flow::LONG_BYTES)), which shorter ones overtake. A node for which too much

@@ -4,7 +4,10 @@
 //! their numbers come back like the parts of a command on several keys. What waits for a subscriber
 //! leaves between two answers, as far as there is room.
 
-use super::{BoundedOutput, Engine, Outbox, Session};
+use std::collections::BTreeSet;
+use std::mem;
+
+use super::{BoundedOutput, Engine, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::{Allowed, Order};
 use ringlane_protocol::resp::{
     ChannelCommand, RespForm, encode_confirmation, encode_push, encode_receivers,
@@ -26,6 +29,43 @@ impl Engine {
     pub fn subscriptions(&self, session: &Session) -> [usize; 3] {
         [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard]
             .map(|kind| session.subscriber.map_or(0, |id| self.pubsub.count(id, kind)))
+    }
+
+    /// Performs a command on channels that is part of no transaction, or says why that has to wait.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn try_on_channel(
+        &mut self,
+        session: &mut Session,
+        (command, reply): (ChannelCommand<'_>, &Reply<'_>),
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Option<Stop<'static>> {
+        if let ChannelCommand::Publish { channel, message, .. } = command {
+            let mut waits = false;
+            self.coordinate(now, outbox, |coordinator, turn| {
+                waits = coordinator.would_drop(channel, message.len(), turn.effects);
+            });
+            if let Some(part) = self.cluster_part.as_mut().filter(|_| waits) {
+                part.held_publishers.insert(outbox.asker(0).connection);
+                return Some(Stop::HeldBack);
+            }
+        }
+        if self.perform_on_channel(session, command, reply, now, out, outbox) {
+            return None;
+        }
+        // Messages or answers before its own wait for the client to read.
+        let waits = session.has_messages || out.is_full();
+        Some(if waits { Stop::HeldBack } else { Stop::QuantumUsed })
+    }
+
+    /// Takes the connections that wait to publish. They are to be fed again when a link has room, or is gone.
+    pub fn take_held_publishers(&mut self) -> BTreeSet<u32> {
+        self.cluster_part
+            .as_mut()
+            .map(|part| mem::take(&mut part.held_publishers))
+            .unwrap_or_default()
     }
 
     /// Performs a command on channels. False if it has to be called again in a later turn.

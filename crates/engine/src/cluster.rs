@@ -6,7 +6,7 @@
 //! later. Later answers are collected, so that the owner of the connections can distribute them
 //! while nothing of the engine is borrowed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrayvec::ArrayVec;
 
@@ -109,6 +109,8 @@ pub(super) struct ClusterPart {
     unannounced: Option<Box<Flushed>>,
     /// The same, for the node's governor, which ensures that every node hears of it.
     unreported: Option<Box<Flushed>>,
+    /// Connections whose next message waits for room on a link.
+    pub(crate) held_publishers: BTreeSet<u32>,
 }
 
 /// What runs scripts, if anything does, and the number of this core.
@@ -249,6 +251,7 @@ impl Engine {
             flush_at: BTreeMap::new(),
             unannounced: None,
             unreported: None,
+            held_publishers: BTreeSet::new(),
         }));
     }
 

@@ -383,11 +383,10 @@ impl Engine {
                     }
                 }
                 Some(Step::Channel { consumed, command, reply }) => {
-                    if !self.perform_on_channel(session, command, &reply, context.now, out, outbox)
+                    let asked = (command, &reply);
+                    if let Some(stop) =
+                        self.try_on_channel(session, asked, context.now, out, outbox)
                     {
-                        // Messages or answers before its own wait for the client to read.
-                        let waits = session.has_messages || out.is_full();
-                        let stop = if waits { Stop::HeldBack } else { Stop::QuantumUsed };
                         return session.stop_before(at, stop);
                     }
                     self.show_step(&session.decoder, &input[at..], &reply.form, b"");

@@ -36,6 +36,11 @@ impl Publication {
         Self { kind, channel_bytes: channel.len(), bytes: [channel, message].concat().into() }
     }
 
+    /// The length of the name and the message together.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// The name of the channel.
     pub fn channel(&self) -> &[u8] {
         &self.bytes[..self.channel_bytes]

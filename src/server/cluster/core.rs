@@ -129,6 +129,7 @@ impl CoreCluster {
             core.engine.coordinate(now, &mut self.links, |coordinator, turn| {
                 coordinator.on_buffer_available(peer, turn);
             });
+            core.release_publishers();
         }
         if !core.engine.has_answers() {
             return false;

@@ -28,10 +28,39 @@ const DELIVERED_BYTES: usize = 256 << 10;
 /// Publications that may wait for their turn. Clients of this node leave only so many unanswered; those of
 /// other nodes do not wait, and what is beyond is dropped.
 const PUBLICATIONS_MAX: usize = 64 << 10;
+/// The same of their bytes, which the cores share.
+const PUBLICATION_BYTES_MAX: usize = 32 << 20;
 
 /// Publications of other cores that are still to be queued here, and who is told the number of their
 /// subscribers: nobody if they come from another node.
-pub(super) type Publications = VecDeque<(Option<(u32, ReplyTo)>, Publication)>;
+#[derive(Default)]
+pub(super) struct Publications {
+    waiting: VecDeque<(Asker, Publication)>,
+    bytes: usize,
+}
+
+type Asker = Option<(u32, ReplyTo)>;
+
+impl Publications {
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// False if it is dropped.
+    fn push(&mut self, asker: Asker, publication: Publication) -> bool {
+        let has_room = self.waiting.len() < PUBLICATIONS_MAX && self.bytes < PUBLICATION_BYTES_MAX;
+        let is_kept = has_room || asker.is_some();
+        if is_kept {
+            self.bytes += publication.bytes();
+            self.waiting.push_back((asker, publication));
+        }
+        is_kept
+    }
+
+    fn pop(&mut self) -> Option<(Asker, Publication)> {
+        self.waiting.pop_front().inspect(|(_, publication)| self.bytes -= publication.bytes())
+    }
+}
 
 impl CoreState {
     /// Queues messages that other cores have published, and writes what waits for this core's
@@ -60,12 +89,15 @@ impl CoreState {
         self.receive_publication(None, publication);
     }
 
-    fn receive_publication(&mut self, asker: Option<(u32, ReplyTo)>, publication: Publication) {
-        if asker.is_none() && self.publications.len() >= PUBLICATIONS_MAX {
+    fn receive_publication(&mut self, asker: Asker, publication: Publication) {
+        if !self.publications.push(asker, publication) {
             self.engine.pubsub.counters.messages_dropped += 1;
-        } else {
-            self.publications.push_back((asker, publication));
         }
+    }
+
+    /// Has those try again who wait for room on a link to publish.
+    pub(in crate::server) fn release_publishers(&mut self) {
+        self.engine.take_held_publishers().into_iter().for_each(|index| self.list(index));
     }
 
     #[cold]
@@ -76,7 +108,7 @@ impl CoreState {
         }
         let mut queued = 0;
         while queued < QUEUED_PER_TURN
-            && let Some((asker, publication)) = self.publications.pop_front()
+            && let Some((asker, publication)) = self.publications.pop()
         {
             let Publication { kind, .. } = publication;
             let (channel, message) = (publication.channel(), publication.message());
@@ -170,5 +202,20 @@ impl CoreState {
             }
             _ => unreachable!("handled by the worker"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_types::channel::ChannelKind;
+
+    #[test]
+    fn what_other_nodes_publish_waits_only_up_to_a_number_of_bytes() {
+        let long = Publication::new(ChannelKind::Channel, b"", &vec![0; 1 << 20]);
+        let mut publications = Publications::default();
+        let kept = (0..100).filter(|_| publications.push(None, long.clone())).count();
+        assert_eq!(kept, PUBLICATION_BYTES_MAX >> 20);
+        assert!(publications.pop().is_some() && publications.push(None, long));
     }
 }
