@@ -140,12 +140,18 @@ fn changes_of_all_protocols_are_published_in_json() {
 
 #[test]
 fn commands_are_told_by_what_they_have_done() {
-    let server = Server::start(&["-t", "2", "--notify-keyspace-events", "Kht"]);
+    let server = Server::start(&["-t", "2", "--notify-keyspace-events", "Khtlzg"]);
     let (mut told, mut client) = (subscriber(&server, &["__keyspace@0__:*"]), server.connect());
-    for (line, event) in [
+    for (line, events) in [
         ("HSET hash a 1 b 2", "hset"),
         ("HPEXPIRE hash 900000 FIELDS 1 a", "hexpire"),
         ("HPEXPIRE hash 0 FIELDS 1 a", "hexpired"),
+        ("HDEL hash b", "hdel del"),
+        ("RPUSH list 1", "rpush"),
+        ("BLPOP list 0", "lpop del"),
+        ("ZADD ranks 1 incr", "zadd"),
+        ("ZADD ranks XX INCR 1 incr", "zincr"),
+        ("ZREMRANGEBYRANK ranks 0 -1", "zremrangebyrank del"),
         ("XGROUP CREATE log g 0 MKSTREAM", "xgroup-create"),
         ("XREADGROUP GROUP g ann STREAMS log >", "xgroup-createconsumer"),
         ("XADD log 1 a b", "xadd"),
@@ -154,7 +160,7 @@ fn commands_are_told_by_what_they_have_done() {
         ("XGROUP DESTROY log g", "xgroup-destroy"),
     ] {
         client.send(&command(&Vec::from_iter(line.split(' '))));
-        if !event.is_empty() {
+        for event in events.split_whitespace() {
             assert_eq!(message(&mut told)[3], event, "{line}");
         }
     }

@@ -20,8 +20,8 @@ pub struct ChangedKey<'k> {
 /// Keys that have changed, or all.
 #[derive(Debug, Default)]
 pub struct ChangedKeys {
-    /// Each behind its length in two bytes, the client that has changed it in eight, its database and its
-    /// change.
+    /// Each behind its length in two bytes, the client that has changed it in eight, its database, and its
+    /// change in two.
     keys: Vec<u8>,
     /// How far they have been taken.
     at: usize,
@@ -47,7 +47,7 @@ impl ChangedKeys {
         self.keys.extend_from_slice(&length.to_le_bytes());
         self.keys.extend_from_slice(&author.to_le_bytes());
         self.keys.push(key.database.number());
-        self.keys.push(change.map_or(0, KeyChange::to_byte));
+        self.keys.extend_from_slice(&change.map_or([0; 2], KeyChange::to_bytes));
         self.keys.extend_from_slice(key.bytes);
     }
 
@@ -65,13 +65,13 @@ impl ChangedKeys {
     pub fn next_key(&mut self) -> Option<ChangedKey<'_>> {
         let (length, rest) = self.keys[self.at..].split_first_chunk()?;
         let (author, rest) = rest.split_first_chunk()?;
-        let ([database, change], rest) = rest.split_first_chunk()?;
+        let ([database, change @ ..], rest) = rest.split_first_chunk::<3>()?;
         let bytes = &rest[..u16::from_le_bytes(*length) as usize];
-        self.at += length.len() + author.len() + 2 + bytes.len();
+        self.at += length.len() + author.len() + 1 + change.len() + bytes.len();
         Some(ChangedKey {
             key: Key { database: Database::from_bits(*database), bytes },
             author: u64::from_le_bytes(*author),
-            change: KeyChange::from_byte(*change),
+            change: KeyChange::from_bytes(*change),
         })
     }
 }

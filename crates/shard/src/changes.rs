@@ -143,14 +143,14 @@ impl Becomes {
         let is_new = before.1.is_none();
         let change = match after.1 {
             None if is_new => None,
-            None => Some(KeyChange::only(event.without_value())),
+            None => Some(event.without_value()),
             Some((deadline, _)) => {
                 let has_other = before.1.is_some_and(|(before, _)| before != deadline);
                 let is_value = is_new || before.0 != after.0 || terms.names_version;
                 if is_value && event != KeyEvent::Expire {
                     let is_set = is_new || has_other || terms.names_deadline;
                     let sets_deadline = is_set && deadline != Deadline::NEVER;
-                    Some(KeyChange { event, is_new, sets_deadline })
+                    Some(KeyChange { is_new, sets_deadline, ..KeyChange::only(event) })
                 } else if deadline == Deadline::NEVER {
                     has_other.then_some(KeyChange::only(KeyEvent::Persist))
                 } else {

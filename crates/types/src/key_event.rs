@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::call::Function;
+use crate::call::{Arguments, Function};
 use crate::request::{Operation, Store, StoreMode};
 
 macro_rules! events {
@@ -159,8 +159,6 @@ events! {
     XGroupDelConsumer = "xgroup-delconsumer", 't';
 }
 
-const _: () = assert!(KeyEvent::ALL.len() < 64, "a change has six bits for its event");
-
 impl KeyEvent {
     /// What a request is called if it has changed an item.
     pub fn of(operation: &Operation<'_>) -> Self {
@@ -179,6 +177,7 @@ impl KeyEvent {
                 Function::RPush | Function::RPushX => Self::RPush,
                 Function::HSet | Function::HMSet | Function::HSetNx => Self::HSet,
                 Function::ZIncrBy => Self::ZIncr,
+                Function::ZAdd if increments(call.arguments) => Self::ZIncr,
                 Function::LPop => Self::LPop,
                 Function::RPop => Self::RPop,
                 Function::XAdd => Self::XAdd,
@@ -219,15 +218,27 @@ impl KeyEvent {
         }
     }
 
-    /// What it is called if no value is left: what takes a value elsewhere has a name of its own.
-    #[must_use]
-    pub fn without_value(self) -> Self {
+    /// The change if no value is left. What takes a value elsewhere, or its last elements, has a name of its own.
+    pub fn without_value(self) -> KeyChange {
+        use KeyEvent::*;
         match self {
-            Self::RenameTo => Self::RenameFrom,
-            Self::MoveTo => Self::MoveFrom,
-            _ => Self::Deleted,
+            RenameTo => KeyChange::only(RenameFrom),
+            MoveTo => KeyChange::only(MoveFrom),
+            LPop | RPop | LRem | LTrim | HDel | HExpired | SRem | SPop | ZRem | ZPopMin
+            | ZPopMax | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => {
+                KeyChange { is_emptied: true, ..KeyChange::only(self) }
+            }
+            _ => KeyChange::only(Deleted),
         }
     }
+}
+
+/// Whether the options of ZADD include INCR.
+fn increments(arguments: Arguments<'_>) -> bool {
+    let is = |word: &[u8], option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+    let is_other_option =
+        |word: &&[u8]| ["NX", "XX", "GT", "LT", "CH"].iter().any(|it| is(word, it));
+    { arguments }.find(|word| !is_other_option(word)).is_some_and(|word| is(word, "INCR"))
 }
 
 /// A change of one key, which may be up to three events.
@@ -239,32 +250,37 @@ pub struct KeyChange {
     pub is_new: bool,
     /// The value came with a deadline.
     pub sets_deadline: bool,
+    /// The key is gone with its last element.
+    pub is_emptied: bool,
 }
 
 impl KeyChange {
     /// A change that is one event.
     pub const fn only(event: KeyEvent) -> Self {
-        Self { event, is_new: false, sets_deadline: false }
+        Self { event, is_new: false, sets_deadline: false, is_emptied: false }
     }
 
     /// The events, in Redis' order.
     pub fn events(self) -> impl Iterator<Item = KeyEvent> {
         let expires = self.sets_deadline.then_some(KeyEvent::Expire);
-        self.is_new.then_some(KeyEvent::New).into_iter().chain([self.event]).chain(expires)
+        let then = expires.or(self.is_emptied.then_some(KeyEvent::Deleted));
+        self.is_new.then_some(KeyEvent::New).into_iter().chain([self.event]).chain(then)
     }
 
-    /// In one byte, never 0.
-    pub const fn to_byte(self) -> u8 {
-        1 + self.event as u8 + ((self.is_new as u8) << 6) + ((self.sets_deadline as u8) << 7)
+    /// In two bytes, never both 0.
+    pub const fn to_bytes(self) -> [u8; 2] {
+        let marks =
+            self.is_new as u8 | (self.sets_deadline as u8) << 1 | (self.is_emptied as u8) << 2;
+        [1 + self.event as u8, marks]
     }
 
-    /// What [`KeyChange::to_byte`] has made a byte of; `None` of 0.
-    pub fn from_byte(byte: u8) -> Option<Self> {
-        let event = (byte & 0x3f).checked_sub(1)?;
+    /// What [`KeyChange::to_bytes`] has made these of; `None` of zeros.
+    pub fn from_bytes([event, marks]: [u8; 2]) -> Option<Self> {
         Some(Self {
-            event: KeyEvent::ALL[event as usize],
-            is_new: byte & 0x40 != 0,
-            sets_deadline: byte & 0x80 != 0,
+            event: KeyEvent::ALL[event.checked_sub(1)? as usize],
+            is_new: marks & 1 != 0,
+            sets_deadline: marks & 2 != 0,
+            is_emptied: marks & 4 != 0,
         })
     }
 }
@@ -375,15 +391,17 @@ mod tests {
     }
 
     #[test]
-    fn a_change_fits_into_a_byte() {
+    fn a_change_fits_into_two_bytes() {
         for &event in KeyEvent::ALL {
-            for [is_new, sets_deadline] in [[false, true], [true, false], [true, true]] {
-                let change = KeyChange { event, is_new, sets_deadline };
-                assert_eq!(KeyChange::from_byte(change.to_byte()), Some(change));
+            for marks in 0..8 {
+                let [is_new, sets_deadline, is_emptied] = [1, 2, 4].map(|bit| marks & bit != 0);
+                let change = KeyChange { event, is_new, sets_deadline, is_emptied };
+                assert_eq!(KeyChange::from_bytes(change.to_bytes()), Some(change));
             }
         }
-        assert_eq!(KeyChange::from_byte(0), None);
-        let change = KeyChange { event: KeyEvent::Set, is_new: true, sets_deadline: true };
+        assert_eq!(KeyChange::from_bytes([0; 2]), None);
+        let change =
+            KeyChange { is_new: true, sets_deadline: true, ..KeyChange::only(KeyEvent::Set) };
         let names: Vec<&str> = change.events().map(KeyEvent::name).collect();
         assert_eq!(names, ["new", "set", "expire"]);
     }

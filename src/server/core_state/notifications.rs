@@ -187,7 +187,7 @@ impl Announcer<'_> {
         };
         let database = key.database.number();
         if let Some(channel) = &self.settings.change_channel {
-            let message = in_json(Some(&key), action(change.event), key.database, self.millis);
+            let message = in_json(Some(&key), action(change), key.database, self.millis);
             publish(channel.as_bytes(), message.as_bytes());
         }
         for event in change.events().filter(|event| self.events.contain(*event)) {
@@ -205,9 +205,10 @@ impl Announcer<'_> {
     }
 }
 
-/// What the channel for changes calls an event.
-fn action(event: KeyEvent) -> &'static str {
-    match event {
+/// What the channel for changes calls a change.
+fn action(change: KeyChange) -> &'static str {
+    match change.event {
+        _ if change.is_emptied => "delete",
         KeyEvent::Deleted | KeyEvent::RenameFrom | KeyEvent::MoveFrom => "delete",
         KeyEvent::Expire | KeyEvent::Persist => "touch",
         KeyEvent::Expired => "expire",
