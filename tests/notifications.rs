@@ -139,6 +139,27 @@ fn changes_of_all_protocols_are_published_in_json() {
 }
 
 #[test]
+fn each_eviction_is_told_on_both_kinds_of_channels() {
+    let flags =
+        ["-t", "2", "-m", "16", "--change-channel", "changes", "--notify-keyspace-events", "Ee"];
+    let server = Server::start(&flags);
+    let mut events = subscriber(&server, &["__keyevent@0__:evicted"]);
+    let (mut changes, mut writer) = (subscriber(&server, &["changes"]), server.connect());
+    (0..3000).for_each(|key| writer.store(&key.to_string(), &[b'x'; 10_000]));
+    let evictions = server.stat("evictions") as usize;
+    let mut by_event: Vec<String> =
+        (0..evictions).map(|_| message(&mut events).remove(3)).collect();
+    let in_json = std::iter::repeat_with(|| message(&mut changes).remove(3));
+    let evicted = in_json.filter(|text| text.contains("\"action\":\"evict\"")).take(evictions);
+    let mut in_json: Vec<String> =
+        evicted.map(|text| text.split('"').nth(3).expect("a key").to_owned()).collect();
+    by_event.sort_unstable();
+    in_json.sort_unstable();
+    assert!(evictions > 1000 && by_event == in_json, "{evictions}");
+    assert!(by_event.iter().all(|key| writer.fetch(key).is_none()));
+}
+
+#[test]
 fn commands_are_told_by_what_they_have_done() {
     let server = Server::start(&["-t", "2", "--notify-keyspace-events", "Khtlzg"]);
     let (mut told, mut client) = (subscriber(&server, &["__keyspace@0__:*"]), server.connect());

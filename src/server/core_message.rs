@@ -75,8 +75,8 @@ pub enum CoreMessage {
     Receivers(Vec<(ReplyTo, u32)>),
     /// Keys that have changed, for clients of the receiver that keep their values.
     Changes(ChangedKeys),
-    /// Everything was flushed on all cores: clients that keep values are told so.
-    Flushed,
+    /// Clients that keep values are to forget all; these databases were flushed, if any.
+    Flushed(Databases),
     /// What a client that keeps values has another connection be told.
     Redirected {
         /// Its id, unless it need not hear that the other one has left.

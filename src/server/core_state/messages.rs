@@ -197,9 +197,7 @@ impl CoreState {
             CoreMessage::Redirected { from, to, push } => {
                 self.take_redirected((from, to), &push, mesh)
             }
-            CoreMessage::Flushed => {
-                self.engine.pubsub.invalidate_all();
-            }
+            CoreMessage::Flushed(databases) => self.tell_of_flush(databases),
             _ => unreachable!("handled by the worker"),
         }
     }

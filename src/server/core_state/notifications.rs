@@ -75,7 +75,7 @@ impl CoreState {
                 continue;
             }
             if invalidated.are_all {
-                mesh.send(core, CoreMessage::Flushed);
+                mesh.send(core, CoreMessage::Flushed(Databases::NONE));
             }
             for key in &invalidated.keys {
                 mesh.tell_change(core, &ChangedKey { key: key.get(), author: 0, change: None });
@@ -106,19 +106,18 @@ impl CoreState {
         // The first core is flushed last. Until then clients can read old values there, whatever their own cores
         // have told them. In a cluster cores are flushed in any order.
         if flushed != Databases::NONE && (here == 0 || is_clustered) {
-            cores.iter().for_each(|core| mesh.send(*core, CoreMessage::Flushed));
+            cores.iter().for_each(|core| mesh.send(*core, CoreMessage::Flushed(flushed)));
         }
-        if flushed != Databases::NONE
-            && let Some(channel) = &self.node.config.notifications.change_channel
-        {
-            for database in flushed.iter() {
-                let message = in_json(None, "flush", database, self.now.as_millis());
-                self.engine.pubsub.publish(
-                    ChannelKind::Channel,
-                    channel.as_bytes(),
-                    message.as_bytes(),
-                );
-            }
+    }
+
+    /// Has clients forget all values, and tells subscribers which databases were flushed.
+    pub(super) fn tell_of_flush(&mut self, flushed: Databases) {
+        let pubsub = &mut self.engine.pubsub;
+        pubsub.invalidate_all();
+        let Some(channel) = &self.node.config.notifications.change_channel else { return };
+        for database in flushed.iter() {
+            let message = in_json(None, "flush", database, self.now.as_millis());
+            pubsub.publish(ChannelKind::Channel, channel.as_bytes(), message.as_bytes());
         }
     }
 
