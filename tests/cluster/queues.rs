@@ -61,7 +61,8 @@ fn every_kind_of_wait_is_ended_through_any_node() {
             }
         }
         assert!(ask(&mut producer, "BLPOP a b c 0.05").is_empty());
-        assert!(ask(&mut producer, "BLMOVE a b LEFT LEFT 0")[0].starts_with("-CROSSSLOT"));
+        let refusal = ask(&mut producer, "BLMOVE a b LEFT LEFT 0").remove(0);
+        assert!(refusal.starts_with("-CROSSSLOT") && refusal.ends_with("one {tag}"), "{refusal}");
     }
 }
 

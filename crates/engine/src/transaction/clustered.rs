@@ -37,7 +37,9 @@ const REQUESTS_PER_TAG: u32 = 8;
 
 /// Redis' words, which clients look for, and what helps.
 const SEVERAL_SLOTS: &[u8] =
-    b"-CROSSSLOT Keys in request don't hash to the same slot: give them one \
+    b"-CROSSSLOT Keys in request don't hash to the same slot: give them one {tag}\r\n";
+/// The same for a transaction that could be split.
+const NOT_SPLIT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slot: give them one \
                                {tag}, or see --split-transactions\r\n";
 const CONTENDED: &[u8] =
     b"-TRYAGAIN the keys have changed whenever they were read: nothing was performed\r\n";
@@ -225,11 +227,12 @@ impl Engine {
             return Some(SEVERAL_SLOTS);
         }
         let parts = &transaction.parts;
-        let may_split = may_split && self.splits_transactions;
         let may_split = may_split && parts.iter().all(|part| part.watched.is_empty());
         let may_split = may_split && transaction.script.as_ref().is_none_or(|it| !it.joins_tags);
+        let refusal = if may_split { NOT_SPLIT } else { SEVERAL_SLOTS };
+        let may_split = may_split && self.splits_transactions;
         if parts.len() > 1 && !may_split {
-            return Some(SEVERAL_SLOTS);
+            return Some(refusal);
         }
         let count: usize = parts.iter().map(|part| part.requests.count()).sum();
         let bytes: usize = parts.iter().map(|part| part.requests.bytes()).sum();
@@ -240,7 +243,7 @@ impl Engine {
         let mut tags = messages
             .map(|message| codec::decode_request(message).expect(OWN).full_key().tag(self.pinned));
         let first = tags.next();
-        (!may_split && tags.any(|tag| Some(tag) != first)).then_some(SEVERAL_SLOTS)
+        (!may_split && tags.any(|tag| Some(tag) != first)).then_some(refusal)
     }
 
     /// Whether [`Engine::replicate_transactions`] has something to do, or the coordinator for a long one.
