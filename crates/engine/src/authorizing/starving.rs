@@ -3,7 +3,7 @@
 //! With any real limit it is the shard that refuses, when it finds no room. Then nothing is known beforehand.
 
 use crate::{Asked, Batch, BoundedOutput, Engine, Outbox, Session, WORK_WEIGHT};
-use ringlane_protocol::resp::{OUT_OF_MEMORY, TransactionCommand};
+use ringlane_protocol::resp::{OUT_OF_MEMORY, RespDecoder, TransactionCommand};
 use ringlane_protocol::{Answer, Decoder, ReplyForm, Step};
 use ringlane_types::request::{Operation, Response};
 use ringlane_types::time::Instant;
@@ -65,7 +65,7 @@ impl Engine {
     }
 
     /// Discards a transaction with this `error`, if `beyond` adds a command to it or is its EXEC. With
-    /// `only_if_growing`, the EXEC of commands that take no memory passes.
+    /// `only_if_growing`, commands that take no memory pass, and so does their EXEC.
     pub(crate) fn refuse_collected(
         &mut self,
         session: &mut Session,
@@ -75,7 +75,11 @@ impl Engine {
     ) {
         let Decoder::Resp(decoder) = &mut session.decoder else { return };
         let (consumed, prefix, is_answered) = match *beyond {
-            Some(Step::Answer { consumed, answer: Answer::Bytes(b"+QUEUED\r\n"), .. }) => {
+            Some(Step::Answer { consumed, answer, .. })
+                if decoder
+                    .collected_by(answer)
+                    .is_some_and(|it| it.may_grow() || !only_if_growing) =>
+            {
                 decoder.note_refusal();
                 (consumed, "", true)
             }
@@ -86,8 +90,8 @@ impl Engine {
                 (consumed, DISCARDED, reply.form.is_answered())
             }
             // It has been discarded before, but this is the reason that Redis names.
-            Some(Step::Answer { consumed, answer: Answer::Bytes(answer), .. })
-                if !only_if_growing && answer.starts_with(b"-EXECABORT") =>
+            Some(Step::Answer { consumed, answer, .. })
+                if !only_if_growing && RespDecoder::is_discarded_by(answer) =>
             {
                 (consumed, DISCARDED, true)
             }

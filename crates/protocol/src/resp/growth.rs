@@ -11,6 +11,7 @@ impl RespCommand {
             FunctionLoad | FunctionRestore => true,
             Del | Unlink | DelIfEq | GetDel | GetEx | Rename | RenameNx | Move => false,
             Expire | PExpire | ExpireAt | PExpireAt | Persist | HDel | HPersist => false,
+            HExpire | HPExpire | HExpireAt | HPExpireAt => false,
             LPop | RPop | LRem | LTrim | LMPop | BLPop | BRPop | BLMPop => false,
             SRem | SPop | SMove | ZRem | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => {
                 false

@@ -31,6 +31,8 @@ pub struct Collected {
     refusal: Option<&'static str>,
     /// Whether any of them [may grow](RespCommand::may_grow).
     may_grow: bool,
+    /// The latest of them.
+    last: Option<RespCommand>,
     /// What the connection accepted before MULTI.
     mode_before: Mode,
 }
@@ -47,6 +49,7 @@ pub struct Watched {
 }
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
+const QUEUED: &[u8] = b"+QUEUED\r\n";
 /// Most words of MSETNX within a transaction: it is planned at once.
 const STORED_WORDS_MAX: usize = 1 + 2 * 1024;
 /// Commands of which every subcommand may stand between MULTI and EXEC.
@@ -103,6 +106,16 @@ impl RespDecoder {
     /// Whether any command since MULTI [may grow](RespCommand::may_grow).
     pub fn collected_may_grow(&self) -> bool {
         self.transaction.as_ref().is_some_and(|collected| collected.may_grow)
+    }
+
+    /// The command that has been kept for EXEC, if that is what the latest step answers.
+    pub fn collected_by(&self, answer: Answer<'_>) -> Option<RespCommand> {
+        self.transaction.as_ref()?.last.filter(|_| matches!(answer, Answer::Bytes(QUEUED)))
+    }
+
+    /// Whether this answers the EXEC of a transaction that had been discarded.
+    pub fn is_discarded_by(answer: Answer<'_>) -> bool {
+        matches!(answer, Answer::Bytes([b'-', text @ ..]) if text.starts_with(DISCARDED.as_bytes()))
     }
 
     /// The number of watched keys.
@@ -249,9 +262,10 @@ impl RespDecoder {
             collected.count += 1;
         }
         collected.may_grow |= command.may_grow();
+        collected.last = Some(command);
         // It counts when it is performed.
         self.command = None;
-        Ok(Step::Answer { consumed, answer: Answer::Bytes(b"+QUEUED\r\n"), skip: 0 })
+        Ok(Step::Answer { consumed, answer: Answer::Bytes(QUEUED), skip: 0 })
     }
 
     /// Performs a command of the category `transaction`.
