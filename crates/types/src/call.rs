@@ -54,22 +54,8 @@ impl<'b> Call<'b> {
 
     /// Whether its answer may have any number of a collection's elements.
     pub fn has_many_elements(&self) -> bool {
-        use Function::*;
-        match self.function {
-            LPop | RPop | SPop | ZPopMin | ZPopMax | HRandField | SRandMember | ZRandMember => {
-                !self.arguments.0.is_empty()
-            }
-            LRange | LPos | HMGet | HGetAll | HKeys | HVals | SMembers | HScan | SScan | ZScan => {
-                true
-            }
-            ZRange | ZRangeByScore | ZRangeByLex => true,
-            XRange | XRevRange | XReadGroup | XClaim | XAutoClaim | XPending => true,
-            XInfoStream | XInfoGroups | XInfoConsumers => true,
-            GeoSearch | GeoRadius | GeoRadiusByMember => true,
-            GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored => true,
-            ZRevRange | ZRevRangeByScore | ZRevRangeByLex => true,
-            _ => false,
-        }
+        self.function.is(MANY | PARTS)
+            || (self.function.is(COUNTED) && !self.arguments.0.is_empty())
     }
 
     /// Whether it names more elements than can be handled without a pause.
@@ -81,29 +67,26 @@ impl<'b> Call<'b> {
     /// Whether it may add, answer, compare or remove any number of them.
     #[inline(never)]
     pub fn goes_through_elements(&self) -> bool {
-        use Function::*;
-        self.has_many_elements()
+        self.function.is(QUEUED | WALKS)
+            || self.has_many_elements()
             || (self.function.value_type() != ValueType::String && self.has_many_arguments())
-            || matches!(
-                self.function,
-                Dump | HRandField
-                    | LInsert
-                    | LRem
-                    | LTrim
-                    | XTrim
-                    | XDel
-                    | XAck
-                    | XGroupDestroy
-                    | XGroupDelConsumer
-                    | ZRemRangeByRank
-                    | ZRemRangeByScore
-                    | ZRemRangeByLex
-            )
     }
 }
 
+// The last column of the table: what a function does with any number of a collection's elements.
+/// It answers with them,
+const MANY: u8 = 1;
+/// or does so if it is given a count,
+const COUNTED: u8 = 2;
+/// or does so, and in parts if they are too many for one answer.
+const PARTS: u8 = 4;
+/// It goes through them,
+const WALKS: u8 = 8;
+/// or does so, and in a cluster from a backlog if that takes long.
+const QUEUED: u8 = 16;
+
 macro_rules! functions {
-    ($(#[doc = $summary:literal] $variant:ident = $code:literal, $access:ident;)*) => {
+    ($(#[doc = $summary:literal] $variant:ident = $code:literal, $access:ident $(, $extent:expr)?;)*) => {
         /// What can be done with one key besides the operations that have a type.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u16)]
@@ -119,6 +102,14 @@ macro_rules! functions {
                     $($code => Some(Self::$variant),)*
                     _ => None,
                 }
+            }
+
+            /// Whether its last column has any of these.
+            const fn is(self, any: u8) -> bool {
+                let extent = match self {
+                    $(Self::$variant => 0 $(| $extent)?,)*
+                };
+                extent & any != 0
             }
 
             /// What it does to its key.
@@ -142,6 +133,16 @@ impl Function {
             230..256 => ValueType::Stream,
             _ => ValueType::String,
         }
+    }
+
+    /// Whether it can be answered in parts.
+    pub const fn may_have_parts(self) -> bool {
+        self.is(PARTS)
+    }
+
+    /// Whether it goes into a backlog if it is long. None of these needs more memory than for one element.
+    pub const fn may_be_queued(self) -> bool {
+        self.is(QUEUED)
     }
 
     /// Whether it is XGROUP or its like, whose first argument is the time.
@@ -208,7 +209,7 @@ functions! {
     /// Performs several requests as one, in a cluster. Its arguments are [steps](crate::transaction).
     Transaction = 22, Write;
     /// Returns a value of any type for RESTORE, or a piece of a collection.
-    Dump = 23, Read;
+    Dump = 23, Read, WALKS;
     /// Returns the next part of a long answer.
     ReadOn = 24, Read;
     /// Returns how long an element of a collection may be, whatever the key has.
@@ -224,25 +225,25 @@ functions! {
     /// Adds to the end of a list that there is.
     RPushX = 35, Write;
     /// Takes the first elements of a list.
-    LPop = 36, Write;
+    LPop = 36, Write, COUNTED;
     /// Takes the last elements of a list.
-    RPop = 37, Write;
+    RPop = 37, Write, COUNTED;
     /// Returns the length of a list.
     LLen = 38, Read;
     /// Returns an element of a list.
     LIndex = 39, Read;
     /// Returns a part of a list.
-    LRange = 40, Read;
+    LRange = 40, Read, PARTS;
     /// Replaces an element of a list.
     LSet = 41, Write;
     /// Adds to a list beside an element.
-    LInsert = 42, Write;
+    LInsert = 42, Write, QUEUED;
     /// Removes elements with a value from a list.
-    LRem = 43, Write;
+    LRem = 43, Write, QUEUED;
     /// Removes all but a part of a list.
-    LTrim = 44, Write;
+    LTrim = 44, Write, QUEUED;
     /// Finds elements of a list.
-    LPos = 45, Read;
+    LPos = 45, Read, MANY | QUEUED;
     /// Stores fields of a hash.
     HSet = 64, Write;
     /// Stores a field of a hash that has no value.
@@ -252,13 +253,13 @@ functions! {
     /// Returns a field of a hash.
     HGet = 67, Read;
     /// Returns fields of a hash.
-    HMGet = 68, Read;
+    HMGet = 68, Read, MANY;
     /// Returns a whole hash.
-    HGetAll = 69, Read;
+    HGetAll = 69, Read, PARTS;
     /// Returns the names of all fields of a hash.
-    HKeys = 70, Read;
+    HKeys = 70, Read, PARTS;
     /// Returns the values of all fields of a hash.
-    HVals = 71, Read;
+    HVals = 71, Read, PARTS;
     /// Returns the number of fields of a hash.
     HLen = 72, Read;
     /// Tells whether a hash has a field.
@@ -272,9 +273,9 @@ functions! {
     /// Adds to a decimal number in a field of a hash.
     HIncrByFloat = 77, Write;
     /// Returns fields of a hash by chance.
-    HRandField = 78, Read;
+    HRandField = 78, Read, COUNTED | WALKS;
     /// Returns some fields of a hash and where to go on.
-    HScan = 79, Read;
+    HScan = 79, Read, MANY;
     /// Has fields of a hash expire in some seconds.
     HExpire = 80, Write;
     /// The same in milliseconds.
@@ -310,13 +311,13 @@ functions! {
     /// Returns the number of members of a set.
     SCard = 100, Read;
     /// Returns all members of a set.
-    SMembers = 101, Read;
+    SMembers = 101, Read, PARTS;
     /// Takes members of a set by chance.
-    SPop = 102, Write;
+    SPop = 102, Write, COUNTED;
     /// Returns members of a set by chance.
-    SRandMember = 103, Read;
+    SRandMember = 103, Read, COUNTED;
     /// Returns some members of a set and where to go on.
-    SScan = 104, Read;
+    SScan = 104, Read, MANY;
     /// Adds members to a sorted set, or changes their scores.
     ZAdd = 128, Write;
     /// Adds to the score of a member of a sorted set.
@@ -338,31 +339,31 @@ functions! {
     /// Counts members of a sorted set within some names.
     ZLexCount = 137, Read;
     /// Returns members of a sorted set.
-    ZRange = 138, Read;
+    ZRange = 138, Read, PARTS;
     /// Returns members of a sorted set within some scores.
-    ZRangeByScore = 139, Read;
+    ZRangeByScore = 139, Read, PARTS;
     /// Returns members of a sorted set within some names.
-    ZRangeByLex = 140, Read;
+    ZRangeByLex = 140, Read, PARTS;
     /// Returns members of a sorted set, the last one first.
-    ZRevRange = 141, Read;
+    ZRevRange = 141, Read, PARTS;
     /// Returns members of a sorted set within some scores, the last one first.
-    ZRevRangeByScore = 142, Read;
+    ZRevRangeByScore = 142, Read, PARTS;
     /// Returns members of a sorted set within some names, the last one first.
-    ZRevRangeByLex = 143, Read;
+    ZRevRangeByLex = 143, Read, PARTS;
     /// Takes the first members of a sorted set.
-    ZPopMin = 144, Write;
+    ZPopMin = 144, Write, COUNTED;
     /// Takes the last members of a sorted set.
-    ZPopMax = 145, Write;
+    ZPopMax = 145, Write, COUNTED;
     /// Removes members of a sorted set by their ranks.
-    ZRemRangeByRank = 146, Write;
+    ZRemRangeByRank = 146, Write, QUEUED;
     /// Removes members of a sorted set within some scores.
-    ZRemRangeByScore = 147, Write;
+    ZRemRangeByScore = 147, Write, QUEUED;
     /// Removes members of a sorted set within some names.
-    ZRemRangeByLex = 148, Write;
+    ZRemRangeByLex = 148, Write, QUEUED;
     /// Returns members of a sorted set by chance.
-    ZRandMember = 149, Read;
+    ZRandMember = 149, Read, COUNTED;
     /// Returns some members of a sorted set and where to go on.
-    ZScan = 150, Read;
+    ZScan = 150, Read, MANY;
     /// Adds places to a sorted set.
     GeoAdd = 166, Write;
     /// Returns where members of a sorted set are.
@@ -372,17 +373,17 @@ functions! {
     /// Returns the geohashes of members of a sorted set.
     GeoHash = 169, Read;
     /// Returns the members of a sorted set within a circle or box.
-    GeoSearch = 170, Read;
+    GeoSearch = 170, Read, MANY;
     /// Returns the members of a sorted set around a place.
-    GeoRadius = 171, Read;
+    GeoRadius = 171, Read, MANY;
     /// Returns the members of a sorted set around one of them.
-    GeoRadiusByMember = 172, Read;
+    GeoRadiusByMember = 172, Read, MANY;
     /// Returns what GEOSEARCHSTORE stores: members with their scores.
-    GeoSearchScored = 173, Read;
+    GeoSearchScored = 173, Read, MANY;
     /// The same for GEORADIUS with STORE or STOREDIST.
-    GeoRadiusScored = 174, Read;
+    GeoRadiusScored = 174, Read, MANY;
     /// The same for GEORADIUSBYMEMBER.
-    GeoRadiusByMemberScored = 175, Read;
+    GeoRadiusByMemberScored = 175, Read, MANY;
     /// Adds elements to a HyperLogLog.
     PfAdd = 192, Write;
     /// Returns about how many different elements a HyperLogLog has seen.
@@ -394,15 +395,15 @@ functions! {
     /// Adds an entry to a stream, at the time that is its first argument.
     XAdd = 230, Write;
     /// Removes the oldest entries of a stream.
-    XTrim = 231, Write;
+    XTrim = 231, Write, WALKS;
     /// Removes entries of a stream.
-    XDel = 232, Write;
+    XDel = 232, Write, WALKS;
     /// Returns the number of entries of a stream.
     XLen = 233, Read;
     /// Returns entries of a stream.
-    XRange = 234, Read;
+    XRange = 234, Read, MANY;
     /// Returns entries of a stream, the last one first.
-    XRevRange = 235, Read;
+    XRevRange = 235, Read, MANY;
     /// Returns the greatest id that a stream has had.
     XLastId = 236, Read;
     /// Adds elements to a stream as they were saved.
@@ -412,27 +413,27 @@ functions! {
     /// Sets the last id that a group has delivered.
     XGroupSetId = 239, Write;
     /// Removes a group.
-    XGroupDestroy = 240, Write;
+    XGroupDestroy = 240, Write, WALKS;
     /// Gives a group a consumer.
     XGroupCreateConsumer = 241, Write;
     /// Removes a consumer, and what is pending for it.
-    XGroupDelConsumer = 242, Write;
+    XGroupDelConsumer = 242, Write, WALKS;
     /// Delivers entries of one stream to a consumer.
-    XReadGroup = 243, Write;
+    XReadGroup = 243, Write, MANY;
     /// Notes that entries are no longer pending.
-    XAck = 244, Write;
+    XAck = 244, Write, WALKS;
     /// Hands certain pending entries to another consumer.
-    XClaim = 245, Write;
+    XClaim = 245, Write, MANY;
     /// Hands those to it that have been pending for long.
-    XAutoClaim = 246, Write;
+    XAutoClaim = 246, Write, MANY;
     /// Describes what is pending for a group.
-    XPending = 247, Read;
+    XPending = 247, Read, MANY;
     /// Describes a stream.
-    XInfoStream = 248, Read;
+    XInfoStream = 248, Read, MANY;
     /// Describes its groups.
-    XInfoGroups = 249, Read;
+    XInfoGroups = 249, Read, MANY;
     /// Describes the consumers of a group.
-    XInfoConsumers = 250, Read;
+    XInfoConsumers = 250, Read, MANY;
 }
 
 /// How the bits of several values are combined.

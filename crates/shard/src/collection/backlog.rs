@@ -109,28 +109,11 @@ impl Backlogs {
     }
 }
 
-/// Whether a command goes into a backlog if it is long. None of these needs more memory than for one element.
-fn may_be_queued(function: Function) -> bool {
-    use Function::*;
-    matches!(
-        function,
-        LPos | LRem | LInsert | LTrim | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex
-    )
-}
-
-/// Whether it can be answered in parts.
-fn may_have_parts(function: Function) -> bool {
-    use Function::*;
-    matches!(function, LRange | SMembers | HGetAll | HKeys | HVals)
-        || matches!(function, ZRange | ZRangeByScore | ZRangeByLex)
-        || matches!(function, ZRevRange | ZRevRangeByScore | ZRevRangeByLex)
-}
-
 impl LongCall {
     /// Prepares for a command on a large collection with replicas, which has a limited allowance.
     pub(super) fn suit_record(&mut self, call: &Call<'_>) {
-        let is_put_off = may_have_parts(call.function) && !call.allowance.has_time();
-        if is_put_off || may_be_queued(call.function) {
+        let is_put_off = call.function.may_have_parts() && !call.allowance.has_time();
+        if is_put_off || call.function.may_be_queued() {
             self.pace = Pace::IfShort;
         }
         self.sends_parts = call.allowance == Allowance::IN_PARTS;
@@ -154,7 +137,7 @@ impl Shard {
             return Response::OverAllowance { value_bytes, request: &[] };
         }
         self.finish_backlog(request.key, request.hash, now);
-        if !(is_alone && allowance.has_time() && may_be_queued(call.function)) {
+        if !(is_alone && allowance.has_time() && call.function.may_be_queued()) {
             return self.call_collection(request, call, now);
         }
         match self.call_collection(request, call, now) {
@@ -177,7 +160,7 @@ impl Shard {
             return !self.collections.backlogs.are_full() && self.enqueue(request, call, None);
         }
         let allowance =
-            if may_be_queued(call.function) { Allowance::IN_SLICES } else { Allowance::FULL };
+            if call.function.may_be_queued() { Allowance::IN_SLICES } else { Allowance::FULL };
         match self.call_collection(request, &Call { allowance, ..*call }, now) {
             Response::Data(data) => !data.is_error(),
             Response::OverAllowance { .. } => self.enqueue(request, call, None),
