@@ -120,8 +120,7 @@ impl Blocks {
     /// The last of the blocks for which `holds`, which it does up to some block; the first one if it does for
     /// none.
     pub(crate) fn last_where(&self, mut holds: impl FnMut(&Block) -> bool) -> Place {
-        let groups = self.groups.partition_point(|group| holds(&group.blocks[0]));
-        let group = groups.saturating_sub(1);
+        let group = self.last_group_where(&mut holds);
         let blocks = self.groups[group].blocks.partition_point(holds);
         Place { group, at: blocks.saturating_sub(1) }
     }
@@ -129,8 +128,7 @@ impl Blocks {
     /// The last of the blocks whose order is at most `hash`. Their orders are spread evenly, so it is guessed to
     /// within a few blocks: one cache line, where a binary search reads five.
     pub(crate) fn last_up_to(&self, hash: u64) -> Place {
-        let groups = self.groups.partition_point(|group| group.blocks[0].order <= hash);
-        let group = groups.saturating_sub(1);
+        let group = self.last_group_where(|block| block.order <= hash);
         let blocks = &self.groups[group].blocks;
         let (last, low) = (blocks.len() - 1, blocks[0].order);
         let span = blocks[last].order.saturating_sub(low).max(1);
@@ -143,6 +141,12 @@ impl Blocks {
             at -= 1;
         }
         Place { group, at }
+    }
+
+    /// The group of the block that [`Blocks::last_where`] finds.
+    #[inline]
+    fn last_group_where(&self, mut holds: impl FnMut(&Block) -> bool) -> usize {
+        self.groups.partition_point(|group| holds(&group.blocks[0])).saturating_sub(1)
     }
 
     /// Changes what a block holds.
