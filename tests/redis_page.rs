@@ -78,8 +78,8 @@ fn difference(command: RespCommand) -> &'static str {
         MemoryUsage => "What the item takes here; there is nothing to sample.",
         DbSize => "In a cluster it counts what this node keeps, copies included.",
         Keys => {
-            "Refused if the keys have more than 16 MiB. Patterns have at most 1,024 bytes. In a cluster: those \
-             that this node keeps, or answers for with `--redis-cluster`."
+            "Refused if the keys have more than 16 MiB. Patterns have at most 1,024 bytes. It is [no snapshot](#transactions). \
+             In a cluster: those that this node keeps, or answers for with `--redis-cluster`."
         }
         Scan => "Patterns have at most 1,024 bytes. In a cluster as `KEYS`.",
         FlushDb | FlushAll => {
