@@ -100,7 +100,7 @@ fn ioredis_and_node_redis_do_their_everyday_work_and_outlive_a_kill() {
 }
 
 #[test]
-fn redis_py_outlives_a_kill() {
+fn redis_py_does_its_everyday_work_and_outlives_a_kill() {
     run("everyday_python.py");
 }
 

@@ -1,11 +1,12 @@
 // What users of ioredis and node-redis do; everyday.py says how it is run.
-// Usage: node everyday.js ioredis|node-redis PORT
+// Usage: node everyday.js ioredis|node-redis PORT plain|slots
 'use strict';
 const assert = require('assert');
 const { once } = require('events');
 const { setTimeout: sleep } = require('timers/promises');
 
-const [name, port] = process.argv.slice(2);
+const [name, port, mode] = process.argv.slice(2);
+const bySlots = mode === 'slots';
 const url = `redis://127.0.0.1:${port}`;
 const ignore = () => {};
 
@@ -13,30 +14,36 @@ const ignore = () => {};
 const libraries = {
   async ioredis() {
     const Redis = require('ioredis');
-    const [client, subscriber] = [new Redis(url).on('error', ignore), new Redis(url).on('error', ignore)];
+    const connect = () => (bySlots ? new Redis.Cluster([url]) : new Redis(url)).on('error', ignore);
+    const [client, subscriber] = [connect(), connect()];
     return {
       client,
       transaction: async () => (await client.multi().set('n', '1').incr('n').exec()).map(([error, it]) => error ?? it),
       setFor: (key, millis) => client.set(key, 'v', 'PX', millis),
-      scan: (match) => client.scanStream({ match }),
+      scans: (match) => (bySlots ? client.nodes('master') : [client]).map((node) => node.scanStream({ match })),
       subscribe: (channel, hear) => subscriber.on('message', (_, message) => hear(message)).subscribe(channel),
     };
   },
   async 'node-redis'() {
-    const connect = () => require('redis').createClient({ url }).on('error', ignore).connect();
+    const { createClient, createCluster } = require('redis');
+    const create = () => (bySlots ? createCluster({ rootNodes: [{ url }] }) : createClient({ url }));
+    const connect = () => create().on('error', ignore).connect();
     const [client, subscriber] = [await connect(), await connect()];
     return {
       client,
       transaction: () => client.multi().set('n', '1').incr('n').exec(),
       setFor: (key, millis) => client.set(key, 'v', { PX: millis }),
-      scan: (MATCH) => client.scanIterator({ MATCH }),
+      async scans(MATCH) {
+        const nodes = bySlots ? await Promise.all(client.masters.map((node) => client.nodeClient(node))) : [client];
+        return nodes.map((node) => node.scanIterator({ MATCH }));
+      },
       subscribe: (channel, hear) => subscriber.subscribe(channel, hear),
     };
   },
 };
 
 async function main() {
-  const { client, transaction, setFor, scan, subscribe } = await libraries[name]();
+  const { client, transaction, setFor, scans, subscribe } = await libraries[name]();
   const keys = Array.from({ length: 500 }, (_, i) => `key:${i}`).sort();
   await Promise.all(keys.map((key) => client.set(key, key)));
   assert.deepStrictEqual(await Promise.all(keys.map((key) => client.get(key))), keys);
@@ -48,7 +55,7 @@ async function main() {
   assert.strictEqual(await client.get('brief'), null);
 
   const found = [];
-  for await (const some of scan('key:*')) found.push(...some);
+  for (const scan of await scans('key:*')) for await (const some of scan) found.push(...some);
   assert.deepStrictEqual([...new Set(found)].sort(), keys);
 
   let heard;

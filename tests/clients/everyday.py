@@ -34,13 +34,15 @@ def build(*command, **environment):
 
 def scenes(modes=("plain", "slots")):
     """The nodes, a port of the first, the mode and a description: a node of two cores, then three with three copies."""
-    binary, redis_port = binary_from_arguments(), free_port()
-    with server(binary, 64, min(2, every_core()), "1m", "--redis-port", str(redis_port), "--log", "error") as running:
-        running.redis_port = redis_port
-        yield [running], running.port, "plain", "one node"
+    binary = binary_from_arguments()
     for mode in modes:
+        redis_port, by_slots = free_port(), mode == "slots"
+        flags = ["--redis-port", str(redis_port), *["--redis-cluster"] * by_slots, "--log", "error"]
+        with server(binary, 64, min(2, every_core()), "1m", *flags) as running:
+            running.redis_port = redis_port
+            yield [running], redis_port if by_slots else running.port, mode, f"one node, {mode}"
         with cluster(binary, 3, 2, 2) as nodes:
-            yield nodes, nodes[0].redis_port if mode == "slots" else nodes[0].port, mode, f"three nodes, {mode}"
+            yield nodes, nodes[0].redis_port if by_slots else nodes[0].port, mode, f"three nodes, {mode}"
 
 
 def kill_and_start(nodes):

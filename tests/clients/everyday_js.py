@@ -1,8 +1,8 @@
-"""ioredis and node-redis at one address; redis_cluster.js has them choose nodes. See everyday.py."""
+"""ioredis and node-redis, at one address and choosing nodes. See everyday.py."""
 
 from everyday import HERE, drive
 from harness import require_packages
 
 require_packages("ioredis", "redis")
 for client in ("ioredis", "node-redis"):
-    drive(client, "node", HERE / "everyday.js", client, modes=["plain"])
+    drive(client, "node", HERE / "everyday.js", client)

@@ -1,5 +1,6 @@
-"""django-redis and Flask-Caching, with the settings of their manuals."""
+"""django-redis and Flask-Caching, with the settings of their manuals; they and Django's own backend outlive a kill."""
 
+from everyday import kill_and_start, scenes
 from harness import binary_from_arguments, require
 from nodes import setups
 
@@ -18,10 +19,14 @@ def django_redis(cache):
     assert cache.persist("a") and cache.ttl("a") is None and cache.expire("a", timeout=3)
 
 
-def flask_cache(running):
+def flask_cache_at(running):
     application = flask.Flask("cached")
     settings = {"CACHE_TYPE": "RedisCache", "CACHE_REDIS_HOST": "127.0.0.1", "CACHE_REDIS_PORT": running.port}
-    cache = flask_caching.Cache(application, config={**settings, "CACHE_KEY_PREFIX": "flask:"})
+    return application, flask_caching.Cache(application, config={**settings, "CACHE_KEY_PREFIX": "flask:"})
+
+
+def flask_cache(running):
+    application, cache = flask_cache_at(running)
     calls = []
 
     @cache.memoize(50)
@@ -38,14 +43,26 @@ def flask_cache(running):
         assert cache.clear() and cache.get("b") is None
 
 
+def outlive_a_kill(caches, nodes):
+    for number, cache in enumerate(caches):
+        cache.set(f"lasting{number}", "yes", 900)
+    kill_and_start(nodes)
+    for number, cache in enumerate(caches):
+        assert cache.get(f"lasting{number}") == ("yes" if len(nodes) > 1 else None), cache
+
+
 def main():
     binary = binary_from_arguments()
     django_conf.settings.configure()
-    (django_redis_cache,) = require("django_redis.cache")
+    django_redis_cache, own_cache = require("django_redis.cache", "django.core.cache.backends.redis")
     for running, name in setups(binary):
         django_redis(django_redis_cache.RedisCache(f"redis://{running.address}/1", {}))
         flask_cache(running)
         print(f"django-redis and Flask-Caching: right answers from {name}", flush=True)
+    for nodes, port, _, scene in scenes(["plain"]):
+        caches = [module.RedisCache(f"redis://127.0.0.1:{port}", {}) for module in (django_redis_cache, own_cache)]
+        outlive_a_kill([*caches, flask_cache_at(nodes[0])[1]], nodes)
+        print(f"the caches of Django and Flask, {scene}: go on after a kill", flush=True)
 
 
 main()

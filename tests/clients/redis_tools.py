@@ -12,9 +12,8 @@ os.environ["PATH"] += f"{os.pathsep}{UNPACKED}/usr/bin"
 FAMILIES = ("redis", "valkey")
 require_program(*(f"{family}-{tool}" for family in FAMILIES for tool in ("cli", "benchmark")))
 KEYS = [f"key:{number}" for number in range(500)]
-# The default tests of the benchmarks, but for those of streams and functions. A cluster keeps strings only.
-STRINGS = "ping_inline,ping_mbulk,set,get,incr,mset"
-ALL = STRINGS + ",lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin,lrange_600"
+# The default tests of the benchmarks, but for those of streams and functions.
+TESTS = "ping_inline,ping_mbulk,set,get,incr,mset,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin,lrange_600"
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
 
 
@@ -45,11 +44,11 @@ def commands(cli, is_whole):
         subscriber.terminate()
 
 
-def benchmark(tests, *program):
+def benchmark(*program):
     """It ends at the first error that it is answered."""
     for more in ([], ["-P", "16", "-r", "1000"]):
-        rows = csv.reader(run(*program, "-n", "100", "-c", "6", "--csv", "-t", tests, *more).splitlines())
-        assert {row[0].split()[0].lower() for row in rows if row} >= set(tests.split(","))
+        rows = csv.reader(run(*program, "-n", "100", "-c", "6", "--csv", "-t", TESTS, *more).splitlines())
+        assert {row[0].split()[0].lower() for row in rows if row} >= set(TESTS.split(","))
 
 
 def outlive_a_kill(clis, nodes):
@@ -67,10 +66,12 @@ def outlive_a_kill(clis, nodes):
 for nodes, port, mode, scene in scenes():
     by_slots = mode == "slots"
     clis = [[f"{family}-cli", "-p", str(port), *["-c"] * by_slots] for family in FAMILIES]
+    # The benchmarks take no cluster of one node.
+    is_spread = by_slots and len(nodes) > 1
     for family, cli in zip(FAMILIES, clis):
-        commands(cli, not by_slots)
+        commands(cli, not is_spread)
         # Its first test is an inline command.
-        program = [f"{family}-benchmark", "-p", str(nodes[0].redis_port), *["--cluster"] * by_slots]
-        benchmark(STRINGS if len(nodes) > 1 else ALL, *program)
+        program = [f"{family}-benchmark", "-p", str(nodes[0].redis_port), *["--cluster"] * is_spread]
+        benchmark(*program)
     outlive_a_kill(clis, nodes)
     print(f"the tools of Redis and Valkey, {scene}: all answers right", flush=True)

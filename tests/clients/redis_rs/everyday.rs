@@ -24,10 +24,11 @@ fn main() -> RedisResult<()> {
         channels(&mut cluster, &mut first)?;
         be_killed(&mut cluster)?;
         // It connects again by itself, to each node that a key leads to.
+        let lasting: Option<String> = cluster.get("lasting")?;
         for i in numbers {
-            assert_eq!(cluster.get::<_, usize>(key(i))?, i);
+            assert_eq!(cluster.get::<_, Option<usize>>(key(i))?, lasting.is_some().then_some(i));
         }
-        cluster.get("lasting")?
+        lasting
     } else {
         let mut pipeline = redis::pipe();
         numbers.iter().for_each(|&i| _ = pipeline.set(key(i), i).ignore().get(key(i)));
