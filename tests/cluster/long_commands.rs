@@ -41,6 +41,26 @@ fn clusters() -> impl Iterator<Item = Cluster> {
 }
 
 #[test]
+fn long_trims_of_a_stream_reach_every_replica() {
+    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut client = cluster.nodes[0].client();
+    for id in 1..=COUNT {
+        ask(&mut client, &format!("XADD log {id} field {}", element(id)));
+    }
+    ask(&mut client, "XGROUP CREATE log g 0");
+    while ask(&mut client, &format!("XREADGROUP GROUP g {:0250} STREAMS log >", 0)).len() > 1 {}
+    assert_eq!(ask(&mut client, "XGROUP DESTROY log g"), [":1"]);
+    assert_eq!(ask(&mut client, "XTRIM log MAXLEN 1"), [format!(":{}", COUNT - 1)]);
+    let left = [format!("{COUNT}-0"), "field".to_owned(), element(COUNT)];
+    for mut client in cluster.up().map(Node::client) {
+        wait_for("its copy is trimmed", || {
+            say(&mut client, &["READONLY", "XRANGE log - +"]) == left
+        });
+        assert!(ask(&mut client, "XINFO GROUPS log").is_empty());
+    }
+}
+
+#[test]
 fn collections_of_any_size_are_answered_through_every_node() {
     for cluster in clusters() {
         let mut client = cluster.nodes[0].client();

@@ -58,6 +58,8 @@ pub(crate) enum Removal {
     Ranks(Range<usize>),
     /// This many elements at the ends of a list.
     Ends { front: usize, back: usize },
+    /// These elements of a stream.
+    Span(Range<usize>),
     /// The elements at [`SliceProgress::indexes`], which ascend.
     Found,
 }

@@ -181,18 +181,26 @@ impl<M: Memory> Run<'_, '_, M> {
         self.expect(match &removal {
             Removal::Ranks(ranks) => ranks.len(),
             Removal::Found => self.progress.indexes.len(),
-            Removal::Ends { .. } => 0,
+            Removal::Ends { .. } | Removal::Span(_) => 0,
         })?;
         loop {
             let (count, bytes) = (self.collection.count(), self.collection.bytes());
-            let is_by_block = matches!(removal, Removal::Ends { .. });
+            let is_by_block = matches!(removal, Removal::Ends { .. } | Removal::Span(_));
             match &mut removal {
                 Removal::Ranks(ranks) if ranks.start < ranks.end => {
                     let end = ranks.end;
                     ranks.end -= ranks.len().min(RANKS_AT_ONCE);
                     self.remove_ranks(ranks.end..end);
                 }
-                Removal::Ranks(_) | Removal::Ends { front: 0, back: 0 } => return Ok(()),
+                Removal::Span(span) if span.start < span.end => {
+                    let list = &mut self.collection.elements;
+                    let removed = list.count_in_block_from(span.start).min(span.len());
+                    list.remove_range(span.start, removed, self.memory);
+                    span.end -= removed;
+                }
+                Removal::Ranks(_) | Removal::Span(_) | Removal::Ends { front: 0, back: 0 } => {
+                    return Ok(());
+                }
                 Removal::Ends { front, back } => {
                     let (list, is_back) = (&mut self.collection.elements, *back > 0);
                     let left = if is_back { back } else { front };

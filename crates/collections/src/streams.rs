@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use crate::layout::{push_listed, text};
 use crate::memory::Memory;
+use crate::progress::Removal;
 use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
@@ -136,10 +137,15 @@ impl<M: Memory> Run<'_, '_, M> {
         (index < self.collection.count() && self.id_at(index) == id).then_some(index)
     }
 
-    /// Refuses to remove this many elements at once. Blocks are removed as a whole.
-    fn check_blocks(&self, elements: usize) -> Outcome {
-        let (blocks, count) = (self.collection.block_count(), self.collection.count());
-        self.context.check_count(elements * blocks / count.max(1))
+    /// About how many blocks have this many elements. Blocks are removed as a whole.
+    fn blocks_of(&self, elements: usize) -> usize {
+        elements * self.collection.block_count() / self.collection.count().max(1)
+    }
+
+    /// Has the removal of so many elements be put off for slices, or refused, if it would take long.
+    fn expect_removal(&mut self, elements: usize) -> Outcome {
+        let blocks = self.blocks_of(elements);
+        self.context.check_removed(blocks).and(self.expect(blocks))
     }
 
     /// The greatest id that the stream has had.
@@ -162,17 +168,20 @@ impl<M: Memory> Run<'_, '_, M> {
         Ok(())
     }
 
-    /// Removes entries. The id of the last one becomes the floor.
-    fn remove_entries(&mut self, range: Range<usize>) -> Outcome {
-        if range.is_empty() {
-            return Ok(());
-        }
-        if range.end == self.collection.count() {
+    /// Before entries are removed: if the last one is among them, its id becomes the floor.
+    fn raise_floor(&mut self, range: &Range<usize>) -> Outcome {
+        if !range.is_empty() && range.end == self.collection.count() {
             self.insert_entry(0, self.last_id(), b"")?;
             self.collection.elements.remove_range(1, 1, self.memory);
         }
+        Ok(())
+    }
+
+    /// Removes entries at once.
+    fn remove_entries(&mut self, range: Range<usize>) -> Outcome {
+        self.raise_floor(&range)?;
         self.collection.elements.remove_range(range.start, range.len(), self.memory);
-        self.has_changed = true;
+        self.has_changed |= !range.is_empty();
         Ok(())
     }
 
@@ -219,7 +228,7 @@ impl<M: Memory> Run<'_, '_, M> {
     }
 
     /// How many entries a trim removes, with one of the id `added` behind those that there are.
-    fn excess(&self, trim: &Trim, added: Option<StreamId>) -> Result<usize, Refusal> {
+    fn excess(&self, trim: &Trim, added: Option<StreamId>) -> usize {
         let count = self.entries().len() + usize::from(added.is_some());
         let excess = match trim.kept {
             None => 0,
@@ -228,9 +237,7 @@ impl<M: Memory> Run<'_, '_, M> {
             Some(Kept::From(first)) => self.first_entry_not(|id| id < first) - self.entries().start,
         };
         let most = if trim.is_approximate { trim.limit.unwrap_or(TRIMMED_MAX) } else { usize::MAX };
-        let excess = excess.min(most);
-        self.check_blocks(excess)?;
-        Ok(excess)
+        excess.min(most)
     }
 
     /// XADD. Its first argument is the time, so that it has the same outcome wherever and whenever it is repeated.
@@ -247,7 +254,9 @@ impl<M: Memory> Run<'_, '_, M> {
             self.answer.null();
             return Ok(());
         }
-        let (first, excess) = (self.entries().start, self.excess(&trim, Some(id))?);
+        let (first, excess) = (self.entries().start, self.excess(&trim, Some(id)));
+        // It has no slices: a replica could not put off the entry, for which memory may lack.
+        self.context.check_count(self.blocks_of(excess))?;
         if is_new {
             self.insert_entry(0, StreamId(0), b"")?;
         }
@@ -268,10 +277,12 @@ impl<M: Memory> Run<'_, '_, M> {
         if trim.kept.is_none() || trim.only_if_there || !self.arguments.0.is_empty() {
             return Err(SYNTAX);
         }
-        let (first, excess) = (self.entries().start, self.excess(&trim, None)?);
-        self.remove_entries(first..first + excess)?;
+        let (first, excess) = (self.entries().start, self.excess(&trim, None));
+        let trimmed = first..first + excess;
+        self.expect_removal(excess)?;
+        self.raise_floor(&trimmed)?;
         self.answer.integer(excess as i64);
-        Ok(())
+        self.remove(Removal::Span(trimmed))
     }
 
     /// XDEL.

@@ -395,7 +395,7 @@ functions! {
     /// Adds an entry to a stream, at the time that is its first argument.
     XAdd = 230, Write;
     /// Removes the oldest entries of a stream.
-    XTrim = 231, Write, WALKS;
+    XTrim = 231, Write, QUEUED;
     /// Removes entries of a stream.
     XDel = 232, Write, WALKS;
     /// Returns the number of entries of a stream.
@@ -413,7 +413,7 @@ functions! {
     /// Sets the last id that a group has delivered.
     XGroupSetId = 239, Write;
     /// Removes a group.
-    XGroupDestroy = 240, Write, WALKS;
+    XGroupDestroy = 240, Write, QUEUED;
     /// Gives a group a consumer.
     XGroupCreateConsumer = 241, Write;
     /// Removes a consumer, and what is pending for it.

@@ -117,6 +117,15 @@ impl Sequence {
         self.blocks.get(place).count.max(1) as usize
     }
 
+    /// How many elements the block of element number `index` has from that on.
+    pub(crate) fn count_in_block_from(&self, index: usize) -> usize {
+        if self.is_packed() {
+            return self.packed_count - index;
+        }
+        let (place, before) = self.blocks.at_index(index);
+        self.blocks.get(place).count as usize - before
+    }
+
     /// Moves a block to a larger one.
     pub(super) fn widen(
         &mut self,

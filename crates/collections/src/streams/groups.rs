@@ -3,7 +3,7 @@
 use super::parse_id;
 use super::rows::{Kind, NAME_BYTES_MAX, NewRow, ROW_ELEMENTS, id_of};
 use crate::memory::Memory;
-use crate::progress::PAUSED;
+use crate::progress::{PAUSED, Removal};
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::Function;
 use ringlane_types::program::Told;
@@ -132,10 +132,9 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
     fn destroy_group(&mut self) -> Outcome {
         let group = self.name()?;
         let rows = self.rows_of_group(group);
-        self.check_blocks(rows.len())?;
+        self.expect_removal(rows.len())?;
         self.answer.integer((!rows.is_empty()).into());
-        self.remove_rows(rows);
-        Ok(())
+        self.remove(Removal::Span(rows))
     }
 
     fn delete_consumer(&mut self) -> Outcome {

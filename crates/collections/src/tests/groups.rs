@@ -12,6 +12,27 @@ fn stream() -> Bench {
 }
 
 #[test]
+fn long_trims_and_large_groups_go_in_slices() {
+    let (mut bench, name) = (stream(), "c".repeat(250));
+    (201..=9000).for_each(|id| _ = bench.ask(XAdd, &format!("1 {id} field {id:0500}")));
+    for group in ["first", "last"] {
+        bench.ask(XGroupCreate, &format!("1 {group} 0"));
+        bench.ask(XReadGroup, &format!("2 {group} other 3 >"));
+    }
+    (0..100).for_each(|_| _ = bench.ask(XReadGroup, &format!("2 group {name} 64 >")));
+    for (function, arguments, answer) in [
+        (XGroupDestroy, "3 group", ":1"),
+        (XTrim, "MINID 4001", ":4000"),
+        (XTrim, "MAXLEN 0", ":5000"),
+    ] {
+        assert_eq!(bench.ask(function, arguments), answer);
+        assert!(bench.slices > 2, "{arguments}: {}", bench.slices);
+    }
+    bench.answers(&[(XLen, "", ":0"), (XLastId, "", "9000-0"), (XGroupDestroy, "3 group", ":0")]);
+    bench.answers(&[(XAck, "4 first 1 2 3", ":3"), (XAck, "4 last 1 2 3", ":3")]);
+}
+
+#[test]
 fn a_delivery_that_runs_out_of_memory_changes_nothing() {
     let (mut bench, mut roomy) = (stream(), stream());
     for (function, arguments) in [
