@@ -166,6 +166,27 @@ fn waiter(server: &Server, words: &[&str]) -> Client {
 }
 
 #[test]
+fn consumers_of_a_group_are_served_one_after_the_other_and_all_hear_of_its_end() {
+    let server = Server::start(&["-t", "2"]);
+    let (mut producer, read) =
+        (server.connect(), "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS log >");
+    ask(&mut producer, &["XGROUP", "CREATE", "log", "g", "$", "MKSTREAM"]);
+    let read = Vec::from_iter(read.split(' '));
+    let mut consumers: Vec<Client> = (0..6).map(|_| waiter(&server, &read)).collect();
+    for id in ["1-0", "2-0", "3-0"] {
+        ask(&mut producer, &["XADD", "log", id, "a", "b"]);
+    }
+    server.wait_for("three are pending", |server| {
+        let mut asker = server.connect();
+        asker.send(&command(&["XPENDING", "log", "g", "-", "+", "9"]));
+        asker.line() == "*3"
+    });
+    ask(&mut producer, &["XGROUP", "DESTROY", "log", "g"]);
+    let told = consumers.iter_mut().map(Client::line);
+    assert_eq!(told.filter(|first| first.contains("NOGROUP")).count(), 3);
+}
+
+#[test]
 fn a_turn_that_is_not_used_goes_to_the_next_one() {
     let server = Server::start(&["-t", "1", "-m", "64"]);
     let (mut first, mut second) =

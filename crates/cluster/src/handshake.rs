@@ -52,7 +52,7 @@ pub use noise::Ephemeral;
 use noise::{Exchange, SessionKeys, Side};
 
 /// The version of this handshake, of frames and of all messages in them.
-pub const VERSION: u16 = 16;
+pub const VERSION: u16 = 17;
 
 /// Bytes of a message before its length is known.
 pub const HEAD_BYTES: usize = 7;

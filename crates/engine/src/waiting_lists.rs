@@ -2,7 +2,8 @@
 //!
 //! One client of a key has the turn at a time, the one that has waited longest. It tries to take elements, and then
 //! leaves the list or stays at its head; so clients get elements in the order in which they came. A turn that is not
-//! used passes to the next client. Those who read a stream take nothing from each other, and are all called.
+//! used passes to the next client. Those who read a stream take nothing from each other, and are all called;
+//! but of the consumers of a group only one, see [`lines`].
 //!
 //! In a cluster clients renew their places. Those of a node that has died or hangs are given up when that stops.
 
@@ -15,6 +16,8 @@ use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
+mod lines;
+
 /// How often a client renews its places in a cluster.
 pub const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// For how long a place is kept there.
@@ -25,6 +28,8 @@ const TURN: Duration = Duration::from_millis(500);
 const REST: Duration = Duration::from_millis(20);
 /// With more elements than this, nobody is kept from them for the sake of others.
 const RESERVED_MAX: usize = 64;
+/// In place of a type: for consumers behind the head of their line.
+const IN_LINE: u8 = u8::MAX;
 /// What a place takes besides its key, in tables here and at the client's core.
 pub const PLACE_BYTES: usize = 512;
 
@@ -54,6 +59,7 @@ struct List {
     /// Readers that were called and have not said anything since, and whether the stream has changed meanwhile. They
     /// are not called again until they do, or calls would pile up while changes come faster than attempts.
     reading: BTreeMap<Waiter, bool>,
+    lines: lines::Lines,
     /// Its entry in [`WaitingLists::due`].
     due_at: Option<Instant>,
 }
@@ -82,16 +88,25 @@ impl WaitingLists {
         Self { foreign_bytes_max: Some(foreign_bytes_max), ..Self::default() }
     }
 
-    /// Gives a client a place, or renews it. If it had the turn, it has found nothing.
-    pub fn list(&mut self, key: &KeyBuf, waiter: Waiter, value_type: ValueType, now: Instant) {
-        let (place, bytes) = ((value_type as u8, waiter), foreign_bytes(key, waiter));
+    /// Gives a client a place, or renews it. If it had the turn, it has found nothing. The `group` is a hash.
+    pub fn list(
+        &mut self,
+        key: &KeyBuf,
+        waiter: Waiter,
+        (value_type, group): (ValueType, Option<u64>),
+        now: Instant,
+    ) {
         let list = self.by_key.entry(key.clone()).or_default();
+        let is_behind = group.is_some_and(|group| list.lines.is_behind(waiter, group));
+        let place = (if is_behind { IN_LINE } else { value_type as u8 }, waiter);
+        let bytes = foreign_bytes(key, waiter);
         if !list.places.contains_key(&place) {
             if self.foreign_bytes + bytes > self.foreign_bytes_max.unwrap_or(0) {
                 return;
             }
             self.foreign_bytes += bytes;
-            list.readers.extend((value_type == ValueType::Stream).then_some(waiter));
+            list.readers.extend((place.0 == ValueType::Stream as u8).then_some(waiter));
+            group.into_iter().for_each(|group| list.lines.join(waiter, group));
         }
         list.places.insert(place, now);
         if list.reading.remove(&waiter) == Some(true) {
@@ -105,12 +120,18 @@ impl WaitingLists {
     /// Takes a client's place away, and its turn.
     pub fn forget(&mut self, key: &KeyBuf, waiter: Waiter) {
         let Some(list) = self.by_key.get_mut(key) else { return };
-        for value_type in ValueType::ALL {
-            if list.places.remove(&(value_type as u8, waiter)).is_some() {
+        for kind in ValueType::ALL.map(|it| it as u8).into_iter().chain([IN_LINE]) {
+            if list.places.remove(&(kind, waiter)).is_some() {
                 self.foreign_bytes -= foreign_bytes(key, waiter);
             }
         }
         list.reading.remove(&waiter);
+        if let Some(next) = list.lines.leave(waiter)
+            && let Some(heard_at) = list.places.remove(&(IN_LINE, next))
+        {
+            list.places.insert((ValueType::Stream as u8, next), heard_at);
+            list.readers.push(next);
+        }
         if list.has_turn(waiter) {
             list.turn = None;
         }
@@ -143,7 +164,9 @@ impl WaitingLists {
         mut call: impl FnMut(Waiter),
     ) -> bool {
         let Some(list) = self.by_key.get_mut(key) else { return false };
-        let readers = std::mem::take(&mut list.readers);
+        let mut readers = std::mem::take(&mut list.readers);
+        // Of a node that has died one after the other becomes the head of its line, and goes.
+        readers.retain(|reader| list.places.contains_key(&(ValueType::Stream as u8, *reader)));
         match stock {
             Some((ValueType::Stream, _)) => {
                 list.reading.extend(readers.iter().map(|reader| (*reader, false)));
@@ -223,14 +246,14 @@ mod tests {
     fn one_has_the_turn_at_a_time_in_the_order_in_which_they_came() {
         let (mut lists, stock) = (WaitingLists::default(), Some((List, 2)));
         for (id, value_type) in [(4, List), (1, SortedSet), (2, List), (3, List)] {
-            lists.list(&key(), waiter(id, None), value_type, Instant::default());
+            lists.list(&key(), waiter(id, None), (value_type, None), Instant::default());
         }
         let may_take = |id| lists.leaves_some_for(&key(), waiter(id, None), stock);
         assert_eq!([2, 3, 4, 9].map(may_take), [true, true, false, false]);
         assert!(called(&mut lists, None, 0).is_empty());
         assert_eq!(called(&mut lists, stock, 0), [2]);
         assert!(called(&mut lists, stock, 1).is_empty());
-        lists.list(&key(), waiter(2, None), List, Instant::default());
+        lists.list(&key(), waiter(2, None), (List, None), Instant::default());
         assert_eq!(called(&mut lists, stock, 2), [2], "it has found nothing, and stays first");
         lists.forget(&key(), waiter(2, None));
         assert_eq!(called(&mut lists, stock, 3), [3]);
@@ -244,7 +267,12 @@ mod tests {
     fn places_of_other_nodes_are_bounded_and_given_up_unless_they_are_renewed() {
         let mut lists = WaitingLists::in_cluster(3 * PLACE_BYTES);
         let list = |lists: &mut WaitingLists, id, millis| {
-            lists.list(&key(), waiter(id, Some(NodeKey(id))), List, Instant::from_millis(millis));
+            lists.list(
+                &key(),
+                waiter(id, Some(NodeKey(id))),
+                (List, None),
+                Instant::from_millis(millis),
+            );
             assert!(called(lists, None, millis).is_empty());
         };
         (1..=3).for_each(|id| list(&mut lists, id, 0));
@@ -260,10 +288,32 @@ mod tests {
     }
 
     #[test]
+    fn of_each_group_one_is_called_and_the_next_when_that_leaves() {
+        let (mut lists, stock) = (WaitingLists::default(), Some((Stream, 2)));
+        let list = |lists: &mut WaitingLists, id: u64| {
+            lists.list(&key(), waiter(id, None), (Stream, Some(id / 10)), Instant::default());
+        };
+        for expected in [&[11, 21][..], &[]] {
+            [11, 12, 13, 14, 21, 22].into_iter().for_each(|id| list(&mut lists, id));
+            assert_eq!(called(&mut lists, stock, 0), expected);
+        }
+        lists.note_change(&key());
+        assert_eq!(called(&mut lists, stock, 1), [11, 21]);
+        list(&mut lists, 21);
+        for (left, expected) in [(&[12][..], &[][..]), (&[11, 13], &[14]), (&[14, 22, 21], &[])] {
+            left.iter().for_each(|id| lists.forget(&key(), waiter(*id, None)));
+            assert_eq!(called(&mut lists, stock, 2), expected);
+        }
+        assert!(lists.by_key.is_empty());
+    }
+
+    #[test]
     fn all_readers_of_a_stream_are_called_after_a_change_once_they_have_answered() {
         let (mut lists, stock) = (WaitingLists::default(), Some((Stream, 2)));
         for expected in [&[1, 2][..], &[]] {
-            (1..=2).for_each(|id| lists.list(&key(), waiter(id, None), Stream, Instant::default()));
+            (1..=2).for_each(|id| {
+                lists.list(&key(), waiter(id, None), (Stream, None), Instant::default())
+            });
             assert_eq!(called(&mut lists, stock, 0), expected);
         }
         lists.note_change(&key());
@@ -271,7 +321,7 @@ mod tests {
         lists.note_change(&key());
         assert!(called(&mut lists, stock, 2).is_empty(), "they are still reading");
         for expected in [&[2][..], &[]] {
-            lists.list(&key(), waiter(2, None), Stream, Instant::default());
+            lists.list(&key(), waiter(2, None), (Stream, None), Instant::default());
             assert_eq!(called(&mut lists, stock, 3), expected);
         }
     }

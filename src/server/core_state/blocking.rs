@@ -26,7 +26,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Function};
 use ringlane_types::data::Data;
 use ringlane_types::key::{Database, KeyBuf};
-use ringlane_types::program::{ProgramCall, ProgramKind};
+use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
 use ringlane_types::request::{Allowance, Response};
 use ringlane_types::time::Instant;
 
@@ -133,6 +133,12 @@ impl Taking {
         }
     }
 
+    /// The hash of the consumer group for which it reads.
+    fn group(&self) -> Option<u64> {
+        let Self::Program(ProgramKind::XReadGroup, _, arguments) = self else { return None };
+        StreamReading::of(Arguments(arguments)).ok()?.group_hash()
+    }
+
     /// Bytes that waiting for these keys takes, here and at their owners, beyond what any connection may hold.
     fn counted_bytes(&self, keys: &[KeyBuf]) -> usize {
         let own = if let Self::Program(.., arguments) = self { 2 * arguments.len() } else { 0 };
@@ -234,11 +240,12 @@ impl CoreState {
             return self.attempt(id, 0, mesh);
         }
         client.is_listed = true;
-        let (waiter, value_type) = (client.waiter, client.taking.value_type());
+        let (waiter, awaited) =
+            (client.waiter, (client.taking.value_type(), client.taking.group()));
         let renewal = self.engine.coordinator().map(|_| self.now.after(RENEW_EVERY));
         let due_at = client.until.into_iter().chain(renewal).min();
         for key in client.keys.clone() {
-            self.tell_lister(key, |key| WaitNote::List(waiter, key, value_type), mesh);
+            self.tell_lister(key, |key| WaitNote::List(waiter, key, awaited), mesh);
         }
         self.waits.schedule(id, due_at);
         self.allow(id, SHORT);

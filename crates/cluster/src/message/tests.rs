@@ -110,7 +110,12 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         NodeMessage::Wait(WaitNote::List(
             WAITER,
             Key::from(b"key").into(),
-            ringlane_types::ValueType::List,
+            (ringlane_types::ValueType::List, None),
+        )),
+        NodeMessage::Wait(WaitNote::List(
+            WAITER,
+            Key::from(b"key").into(),
+            (ringlane_types::ValueType::Stream, Some(7)),
         )),
         NodeMessage::Changed { key: Some(Key::from(b"key")) },
         NodeMessage::Replicated {

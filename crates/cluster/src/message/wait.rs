@@ -7,6 +7,9 @@ use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+/// The tag of a consumer's note, in place of that of a type.
+const FOR_GROUP: u8 = u8::MAX;
+
 /// A client that waits. The lesser one has waited longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Waiter {
@@ -23,8 +26,9 @@ pub struct Waiter {
 /// A note about a [`Waiter`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitNote {
-    /// It waits, or still does, for this key to have elements of this type.
-    List(Waiter, KeyBuf, ValueType),
+    /// It waits, or still does, for this key to have elements of this type; of a stream perhaps for the consumer
+    /// group with this hash.
+    List(Waiter, KeyBuf, (ValueType, Option<u64>)),
     /// It waits no longer for this key.
     Forget(Waiter, KeyBuf),
     /// It is the turn of the receiver's client with this number.
@@ -48,12 +52,16 @@ impl WaitNote {
                 return out.put_u64(*id);
             }
             Self::Forget(waiter, key) => (waiter, key, 1),
-            Self::List(waiter, key, value_type) => (waiter, key, 2 + *value_type as u8),
+            Self::List(waiter, key, (_, Some(_))) => (waiter, key, FOR_GROUP),
+            Self::List(waiter, key, (value_type, None)) => (waiter, key, 2 + *value_type as u8),
         };
         out.put_u8(tag);
         out.put_u64(waiter.id);
         out.put_u64(waiter.since);
         out.put_key(key.get());
+        if let Self::List(.., (_, Some(group))) = self {
+            out.put_u64(*group);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
@@ -66,7 +74,10 @@ impl WaitNote {
         if tag == 1 {
             return Ok(Self::Forget(waiter, key));
         }
+        if tag == FOR_GROUP {
+            return Ok(Self::List(waiter, key, (ValueType::Stream, Some(reader.u64()?))));
+        }
         let value_type = ValueType::ALL.get(usize::from(tag - 2)).ok_or(CodecError::Unknown)?;
-        Ok(Self::List(waiter, key, *value_type))
+        Ok(Self::List(waiter, key, (*value_type, None)))
     }
 }

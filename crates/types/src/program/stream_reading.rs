@@ -20,6 +20,11 @@ pub struct StreamReading<'b> {
 }
 
 impl<'b> StreamReading<'b> {
+    /// A hash of the group's name, the same on all nodes.
+    pub fn group_hash(&self) -> Option<u64> {
+        self.group.map(|(group, _)| xxhash_rust::xxh3::xxh3_64(group))
+    }
+
     /// Reads them.
     ///
     /// # Errors

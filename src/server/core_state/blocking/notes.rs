@@ -38,8 +38,8 @@ impl CoreState {
     /// Takes a note of any core of any node.
     pub(super) fn on_wait_note(&mut self, note: WaitNote, mesh: &mut Mesh) {
         match note {
-            WaitNote::List(waiter, key, value_type) => {
-                self.waits.queues.lists.list(&key, waiter, value_type, self.now);
+            WaitNote::List(waiter, key, awaited) => {
+                self.waits.queues.lists.list(&key, waiter, awaited, self.now);
                 self.call_next(&key, mesh);
             }
             WaitNote::Forget(waiter, key) => {

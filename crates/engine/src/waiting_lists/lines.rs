@@ -1,0 +1,51 @@
+//! Consumers of one group of a stream stand in a line, and only its head is called.
+//!
+//! They all would get the same entries. So if the head finds nothing, nobody would; and when it leaves, for whatever
+//! reason, the next one looks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlane_cluster::message::Waiter;
+
+/// The lines of one stream, by the hashes of their groups.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    by_group: BTreeMap<u64, Line>,
+    groups: BTreeMap<Waiter, u64>,
+}
+
+#[derive(Debug)]
+struct Line {
+    head: Waiter,
+    others: BTreeSet<Waiter>,
+}
+
+impl Lines {
+    /// Whether another one is the head of this group.
+    pub(super) fn is_behind(&self, waiter: Waiter, group: u64) -> bool {
+        self.by_group.get(&group).is_some_and(|line| line.head != waiter)
+    }
+
+    pub(super) fn join(&mut self, waiter: Waiter, group: u64) {
+        self.groups.insert(waiter, group);
+        let line =
+            self.by_group.entry(group).or_insert(Line { head: waiter, others: BTreeSet::new() });
+        line.others.extend((line.head != waiter).then_some(waiter));
+    }
+
+    /// Takes a client out of its line, if it has one. Returns who becomes the head by that.
+    pub(super) fn leave(&mut self, waiter: Waiter) -> Option<Waiter> {
+        let group = self.groups.remove(&waiter)?;
+        let line = self.by_group.get_mut(&group)?;
+        if line.head != waiter {
+            line.others.remove(&waiter);
+            return None;
+        }
+        let next = line.others.pop_first();
+        match next {
+            Some(next) => line.head = next,
+            None => _ = self.by_group.remove(&group),
+        }
+        next
+    }
+}
