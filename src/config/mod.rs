@@ -121,8 +121,8 @@ pub struct Config {
     pub items_max: Option<u32>,
     /// Allocate all of that memory at startup and lock it into RAM.
     pub lock_memory: bool,
-    /// Size limit of one item as memcached counts it: key, value and about 50 bytes. A store of a
-    /// larger one is answered as too large.
+    /// Size limit of a value in Redis' protocol; in the others of key, value and about 50 bytes, as
+    /// memcached counts. A store of a larger one is answered as too large.
     pub item_bytes_max: u32,
     /// Which item is evicted when memory is full.
     pub eviction: Eviction,

@@ -122,3 +122,18 @@ fn keys_of_several_tags_are_performed_tag_by_tag_where_that_is_allowed() {
     let told = say(&mut client, &["WATCH a", "MULTI", "SET b 1", "EXEC"]);
     assert!(told[0].starts_with("-CROSSSLOT "), "{told:?}");
 }
+
+#[test]
+fn a_value_of_the_largest_size_reaches_all_nodes_alone_and_in_a_transaction() {
+    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let (key, value) = ("k".repeat(200), "v".repeat(1 << 20));
+    let (set, get) = (format!("SET {key} {value}"), format!("GET {key}"));
+    let mut client = cluster.nodes[0].client();
+    for commands in [&[&set[..]][..], &[&format!("DEL {key}"), "MULTI", &set, "EXEC"]] {
+        assert_eq!(say(&mut client, commands), ["+OK"]);
+        for node in cluster.up() {
+            assert!(say(&mut node.client(), &[&get]) == [&value[..]]);
+        }
+    }
+    assert!(say(&mut client, &[&format!("{set}v")])[0].starts_with("-ERR string exceeds"));
+}

@@ -322,8 +322,8 @@ impl Engine {
         let refused = session.take_value();
         assert!(matches!(refused.target, Target::Buffer(_)), "items need no connection memory");
         session.upcoming = Upcoming::Refused(refused.missing_bytes() as u64);
-        let value = Body::Refused(refused.value_bytes as u64);
-        self.hand_over(session, &refused, value, now, out, outbox);
+        // Without its length, which may be too much for memcached though it was not for its protocol.
+        self.hand_over(session, &refused, Body::Refused(0), now, out, outbox);
     }
 
     /// Executes a store whose value has arrived, here or at its owner.

@@ -7,7 +7,7 @@ use ringlane_types::request::Consistency;
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// Longest accepted item: key, value and memcached's own per-item overhead of about 50 bytes.
-    /// A larger store is answered as too large and its data skipped.
+    /// In Redis' protocol only the value counts. A larger store is answered as too large and its data skipped.
     pub item_bytes_max: u32,
     /// A line that has no end after this many bytes closes the connection (memcached: 2048),
     /// except `get` and `gets`, which `multiget_line_bytes_max` bounds.
@@ -55,7 +55,13 @@ impl Limits {
         self.item_bytes_max as usize + (64 << 10)
     }
 
-    /// Whether an item of these lengths is within [`Limits::item_bytes_max`].
+    /// Whether a value of this length is within [`Limits::item_bytes_max`], as Redis counts.
+    #[inline]
+    pub fn value_fits(&self, value_bytes: usize) -> bool {
+        value_bytes <= self.item_bytes_max as usize
+    }
+
+    /// Whether an item of these lengths is within [`Limits::item_bytes_max`], as memcached counts.
     #[inline]
     pub fn item_fits(&self, key_bytes: usize, flags: u32, value_bytes: u64) -> bool {
         ringlane_types::item_fits(key_bytes, flags, value_bytes, self.item_bytes_max)

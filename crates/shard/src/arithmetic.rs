@@ -133,7 +133,7 @@ impl Shard {
         let gone = deadline.is_past(now);
         let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(value).as_bytes();
-        if !self.fits(request.key.len(), 0, digits.len() as u64) {
+        if !self.fits(request.key.len(), digits.len() as u64) {
             return Response::NotCreated;
         }
         let version = self.first_cas(arithmetic.cas);

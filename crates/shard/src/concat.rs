@@ -23,7 +23,7 @@ impl Shard {
         let flags = old.flags(memory);
         let old_bytes = old.value_bytes(memory);
         let value_bytes = old_bytes + content.len();
-        if !self.fits(request.key.len(), flags, value_bytes as u64) {
+        if !self.fits(request.key.len(), value_bytes as u64) {
             self.drop_content(content);
             return Ok(Response::NotStored);
         }

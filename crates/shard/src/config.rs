@@ -61,7 +61,7 @@ impl Default for LfuConfig {
 pub struct ShardConfig {
     /// Memory for items and index together, in bytes. The shard never uses more.
     pub memory_bytes: u64,
-    /// Size limit of one item as memcached counts it: key, value and about 50 bytes.
+    /// Longest value, in bytes.
     pub item_bytes_max: u32,
     /// Which item is evicted when memory is full.
     pub eviction: Eviction,

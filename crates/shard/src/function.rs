@@ -98,7 +98,7 @@ impl Shard {
         }
         let mut scratch = std::mem::take(&mut self.scratch);
         let item = found.map(|(_, head)| self.shown_to_function(&head, now));
-        let value_bytes_max = (self.item_bytes_max as usize).saturating_sub(request.key.len() + 64);
+        let value_bytes_max = self.item_bytes_max as usize;
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
         let read_bytes = scratch.read_bytes + scratch.answer.len();

@@ -257,7 +257,7 @@ impl Shard {
         now: Instant,
     ) -> Option<Head> {
         self.begin_change();
-        if !self.fits(request.key.len(), 0, 0) || !self.make_index_room(request.hash, now) {
+        if !self.fits(request.key.len(), 0) || !self.make_index_room(request.hash, now) {
             return None;
         }
         let gone = vivify.deadline.is_past(now);

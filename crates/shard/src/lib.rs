@@ -94,7 +94,6 @@ use removal::RemovalReason;
 use ringlane_collections::Collection;
 use ringlane_functions::Scratch;
 use ringlane_types::hash::{HashSecret, KeyHash};
-use ringlane_types::item_fits;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{
     Chained, Hit, ItemRef, Marks, Operation, Request, Response, Span, Value,
@@ -504,9 +503,9 @@ impl Shard {
         }
     }
 
-    /// Whether an item is within the size limit as memcached counts it, and its key within a chunk.
-    fn fits(&self, key_bytes: usize, flags: u32, value_bytes: u64) -> bool {
-        item_fits(key_bytes, flags, value_bytes, self.item_bytes_max)
+    /// Whether a value is within the size limit, and its key within a chunk. Decoders may be stricter.
+    fn fits(&self, key_bytes: usize, value_bytes: u64) -> bool {
+        value_bytes <= self.item_bytes_max.into()
             && (key_bytes <= MEMCACHED_KEY_BYTES_MAX || self.has_chunk_for(key_bytes))
     }
 

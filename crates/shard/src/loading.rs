@@ -178,7 +178,7 @@ impl Shard {
         value: &[u8],
         now: Instant,
     ) -> Option<Head> {
-        if !self.fits(request.key.len(), flags, value.len() as u64)
+        if !self.fits(request.key.len(), value.len() as u64)
             || !self.make_index_room(request.hash, now)
         {
             return None;

@@ -148,7 +148,7 @@ impl Shard {
             self.put_tombstone(key, hash, version, now);
             return Ok(());
         };
-        if !self.fits(key.len(), item.flags, item.value.len() as u64) {
+        if !self.fits(key.len(), item.value.len() as u64) {
             self.drop_record(key, hash);
             return Err(PutRecordError::TooLarge);
         }

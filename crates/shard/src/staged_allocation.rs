@@ -141,7 +141,7 @@ impl Shard {
         now: Instant,
     ) -> Result<Option<Staged>, StageRefusal> {
         let &Staging { extended, key_bytes, flags, deadline, value_bytes, .. } = staging;
-        if !self.fits(key_bytes, flags, value_bytes as u64) {
+        if !self.fits(key_bytes, value_bytes as u64) {
             return Err(StageRefusal::TooLarge);
         }
         if self.staged_bytes > 0 && self.staged_bytes + value_bytes as u64 > self.held_bytes_max() {

@@ -3,13 +3,13 @@
 use super::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, NO_CHAIN, STALE, Shape, WON};
 use super::removal::RemovalReason;
 use super::{Absent, Entry, Shard, StageRefusal};
-use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{
     Body, ItemRef, Operation, Request, Response, Staged, Store, StoreMode,
 };
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::{ValueType, item_fits};
 
 /// A new value with its metadata.
 pub(super) struct Put<'a> {
@@ -58,7 +58,9 @@ impl Shard {
             Body::Bytes(bytes) => self.store_content(request, store, Content::Bytes(bytes), now),
             Body::Staged(staged) => self.store_staged(request, store, staged, now),
             Body::Refused(bytes) => {
-                let fits = self.fits(request.key.len(), store.flags, bytes);
+                let key_bytes = request.key.len();
+                let fits = self.fits(key_bytes, bytes)
+                    && item_fits(key_bytes, store.flags, bytes, self.item_bytes_max);
                 self.refuse(request, store, fits, now)
             }
         }
@@ -85,7 +87,7 @@ impl Shard {
         content: Content<'_>,
         now: Instant,
     ) -> Response<'static> {
-        if !self.fits(request.key.len(), store.flags, content.len() as u64) {
+        if !self.fits(request.key.len(), content.len() as u64) {
             self.drop_content(content);
             return self.refuse(request, store, false, now);
         }

@@ -294,7 +294,7 @@ impl Model {
 
     fn store(&mut self, key: &[u8], store: &Store<'_>, now: Instant) -> Answer {
         let Body::Bytes(value) = store.value else { unreachable!("the model gets bytes") };
-        if !self.fits(key, store.flags, value.len()) {
+        if !self.fits(value.len()) {
             self.counters.store_too_large += 1;
             if store.refusal_removes {
                 self.items.remove(key);
@@ -350,7 +350,7 @@ impl Model {
             StoreMode::Append => [&old.value, value].concat(),
             _ => [value, &old.value].concat(),
         };
-        if !self.fits(key, old.flags, joined.len()) {
+        if !self.fits(joined.len()) {
             return Answer::NotStored;
         }
         let kept = Store { flags: old.flags, ..*store };
@@ -413,7 +413,7 @@ impl Model {
             deadline: old.deadline,
             frequency: None,
         });
-        let value_bytes_max = (self.item_bytes_max as usize).saturating_sub(key.len() + 64);
+        let value_bytes_max = self.item_bytes_max as usize;
         let mut scratch = Scratch::default();
         let change = ringlane_functions::run(
             call,
@@ -550,9 +550,8 @@ impl Model {
         }
     }
 
-    fn fits(&self, key: &[u8], flags: u32, value_bytes: usize) -> bool {
-        let flags = if flags != 0 { 4 } else { 0 };
-        48 + 8 + (key.len() + 1) + flags + (value_bytes + 2) <= self.item_bytes_max as usize
+    fn fits(&self, value_bytes: usize) -> bool {
+        value_bytes <= self.item_bytes_max as usize
     }
 }
 

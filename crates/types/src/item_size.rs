@@ -1,4 +1,4 @@
-//! The size limit of an item, which decoders, shards and clients count in the same way.
+//! The size limit of an item as memcached counts it. Redis' protocol, and so a shard, limits only the value.
 
 /// Whether an item of these lengths is within `item_bytes_max`, counted as in memcached, regardless of its
 /// cost here: header 48, CAS token 8, the byte that ends the key, 4 for non-zero client flags, and the

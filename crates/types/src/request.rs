@@ -267,7 +267,7 @@ pub enum Body<'b> {
     /// Already received into a chunk that the owning shard reserved.
     Staged(Staged),
     /// Only a length: the body was refused and dropped before it was received. The store is
-    /// answered as too large, including the removal of the old value.
+    /// answered as too large if it is by [`item_fits`](crate::item_fits), else as without memory.
     Refused(u64),
 }
 

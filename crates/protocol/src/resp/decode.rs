@@ -280,7 +280,7 @@ impl RespDecoder {
             (RespCommand::Get, Operation::Get(Get::default()))
         } else {
             let value = words.next()?;
-            if !context.limits.item_fits(key.len(), 0, value.len() as u64) {
+            if !context.limits.value_fits(value.len()) {
                 return None;
             }
             (RespCommand::Set, Operation::Store(stored(value)))
@@ -386,17 +386,9 @@ impl RespDecoder {
             }
             Ok(command) => {
                 let (version3, database) = (self.is_version3(), self.database);
-                let (consumed, key_bytes) = (end, 0);
-                let call = Invocation {
-                    command,
-                    words,
-                    arguments,
-                    consumed,
-                    version3,
-                    database,
-                    key_bytes,
-                    context,
-                };
+                let consumed = end;
+                let call =
+                    Invocation { command, words, arguments, consumed, version3, database, context };
                 self.decode(call, input)
             }
         };
@@ -444,7 +436,7 @@ impl RespDecoder {
             return Some(Step::Answer { consumed, answer, skip: value_bytes as u64 + 2 });
         }
         let form = RespForm::new(RespCommand::Set, self.is_version3());
-        if !context.limits.item_fits(key.len(), 0, value_bytes as u64) {
+        if !context.limits.value_fits(value_bytes) {
             self.arrival = Arrival::default();
             let refused = Body::Refused(value_bytes as u64);
             let operation = Operation::Store(Store { value: refused, ..stored(b"") });
@@ -507,7 +499,6 @@ impl RespDecoder {
         if !is_key(key) {
             return Err(KEY_LENGTH);
         }
-        call.key_bytes = key.len();
         let operation = match call.command.spec().function {
             Some(function) => Operation::Call(Call::new(function, call.arguments)),
             None if spec.categories.contain(Categories::STREAM) => call.on_stream(),

@@ -272,9 +272,9 @@ impl Pair<'_> {
                 self.execute(key, Operation::Store(store), Some(value));
             }
             Err(refusal) => {
-                let fits = self.model.fits(key, flags, value.len());
+                let fits = self.model.fits(value.len());
                 assert_eq!(refusal == StageRefusal::TooLarge, !fits);
-                if !fits && !self.model.fits(key, store.flags, value.len()) {
+                if !fits {
                     let store = Store { value: Body::Refused(value.len() as u64), ..*store };
                     self.execute(key, Operation::Store(store), Some(value));
                 }
@@ -382,7 +382,7 @@ impl Pair<'_> {
                 hash: KeyHash::of(key.as_bytes(), self.secret),
                 operation: Operation::Store(Store::set(&value)),
             };
-            let fits = self.model.fits(key.as_bytes(), 0, bytes);
+            let fits = self.model.fits(bytes);
             match self.shard.execute(&request, self.now) {
                 Response::Stored { cas, .. } => self.last_cas = cas,
                 Response::TooLarge => assert!(!fits),

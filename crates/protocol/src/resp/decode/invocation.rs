@@ -21,8 +21,6 @@ pub(super) struct Invocation<'b, 'c> {
     pub(super) consumed: usize,
     pub(super) version3: bool,
     pub(super) database: Database,
-    /// Length of the key, once that is taken from the arguments.
-    pub(super) key_bytes: usize,
     pub(super) context: &'c Context<'b>,
 }
 

@@ -100,7 +100,7 @@ impl RespDecoder {
         debug_assert!(is_key(key), "looked at before the first request");
         let operation = match command {
             RespCommand::MGet => Operation::Get(Get::default()),
-            RespCommand::MSet if context.limits.item_fits(key.len(), 0, value.len() as u64) => {
+            RespCommand::MSet if context.limits.value_fits(value.len()) => {
                 Operation::Store(stored(value))
             }
             RespCommand::MSet => {

@@ -120,8 +120,7 @@ impl<'b> Invocation<'b, '_> {
 
     /// A value to be stored under the only key, or its length if that is too much.
     pub(super) fn body(&self, value: &'b [u8]) -> Body<'b> {
-        let bytes = value.len() as u64;
-        let fits = self.context.limits.item_fits(self.key_bytes, 0, bytes);
-        if fits { Body::Bytes(value) } else { Body::Refused(bytes) }
+        let fits = self.context.limits.value_fits(value.len());
+        if fits { Body::Bytes(value) } else { Body::Refused(value.len() as u64) }
     }
 }

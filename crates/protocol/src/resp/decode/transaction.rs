@@ -334,11 +334,9 @@ impl<'b> Invocation<'b, '_> {
         if !{ pairs }.step_by(2).all(is_key) {
             return Err(KEY_LENGTH);
         }
-        let (keys, values) = ({ pairs }.step_by(2), { pairs }.skip(1).step_by(2));
         let limits = self.context.limits;
         // All or none: one that is refused later would leave the others stored.
-        if !keys.zip(values).all(|(key, value)| limits.item_fits(key.len(), 0, value.len() as u64))
-        {
+        if !{ pairs }.skip(1).step_by(2).all(|value| limits.value_fits(value.len())) {
             return Err("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into());
         }
         Ok(self.transact(TransactionCommand::StoreIfNone(pairs)))
