@@ -110,7 +110,9 @@ fn difference(command: RespCommand) -> &'static str {
         }
         Multi => "Within `MULTI` it has the transaction discarded, as in Valkey 8.",
         Exec => "In a cluster transactions need keys of one `{tag}`: [see above](#transactions).",
-        Watch => "Compares what is there: a key that came and went again has not changed.",
+        Watch => {
+            "A missing key that comes and goes again is noticed [within limits](#transactions)."
+        }
         Auth | Hello => "Not within `MULTI`. Users are those of `--auth-file`.",
         ClientList | ClientKill => {
             "About the clients of all protocols. Both take all filters; lines have the fields that mean \

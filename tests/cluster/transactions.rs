@@ -137,3 +137,19 @@ fn a_value_of_the_largest_size_reaches_all_nodes_alone_and_in_a_transaction() {
     }
     assert!(say(&mut client, &[&format!("{set}v")])[0].starts_with("-ERR string exceeds"));
 }
+
+#[test]
+fn a_watched_key_that_comes_and_goes_through_another_node_has_changed() {
+    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let (mut watcher, mut other) = (cluster.nodes[0].client(), cluster.nodes[3].client());
+    for round in 0..24 {
+        let key = format!("{{{}}}key", round / 4);
+        assert_eq!(say(&mut watcher, &[&format!("WATCH {key}")]), ["+OK"]);
+        if round % 2 == 1 {
+            assert_eq!(say(&mut other, &[&format!("SET {key} 1")]), ["+OK"]);
+            assert_eq!(say(&mut other, &[&format!("DEL {key}")]), [":1"]);
+        }
+        let told = say(&mut watcher, &["MULTI", &format!("SET {key}:beside mine"), "EXEC"]);
+        assert_eq!(told, [["+OK"], ["*-1"]][round % 2]);
+    }
+}

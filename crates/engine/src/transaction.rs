@@ -267,6 +267,11 @@ impl Transaction {
         }
     }
 
+    /// Whether it looks at keys for WATCH.
+    fn is_watch(&self) -> bool {
+        self.is_inspection && self.transfer.is_none()
+    }
+
     /// Adds a condition: what core `core` must find under the key of this request, an inspection.
     /// Conditions come before all requests.
     fn expect(&mut self, core: u32, request: &Request<'_>, seen: Seen) {

@@ -180,7 +180,7 @@ impl Shard {
     pub fn follow_changes(&mut self, follow: bool) {
         if follow != self.is_followed() {
             self.feed = follow.then(Box::default);
-            self.is_watched = follow || self.saving.is_some() || self.journal.is_some();
+            self.note_watchers();
         }
         self.has_work = true;
     }
@@ -335,6 +335,7 @@ impl Shard {
     #[cold]
     #[inline(never)]
     pub(super) fn note_removal(&mut self, head: &Head, reason: RemovalReason) {
+        self.count_removal(head);
         self.note_unsaved(head, reason);
         self.journal_removal(head, reason);
         let (cause, event) = match reason {

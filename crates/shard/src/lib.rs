@@ -14,6 +14,7 @@
 
 pub mod counters;
 
+mod absences;
 mod adaptation;
 mod allocate;
 mod arithmetic;
@@ -191,7 +192,9 @@ pub struct Shard {
     journal: Option<Box<journal::Journal>>,
     /// Collections that wait for their deadline, until the log is replayed.
     overdue: Option<Box<replaying::Overdue>>,
-    /// Whether a snapshot, the journal or the feed has to hear of removals.
+    /// Keys that WATCH has found missing lately.
+    absences: Option<Box<absences::Absences>>,
+    /// Whether a snapshot, the journal, the feed or those have to hear of removals.
     is_watched: bool,
     /// What functions write.
     scratch: Scratch,
@@ -269,6 +272,7 @@ impl Shard {
             hiding: None,
             journal: None,
             overdue: None,
+            absences: None,
             is_watched: false,
             scratch: Scratch::default(),
             default_ttl: None,

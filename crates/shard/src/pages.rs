@@ -84,6 +84,7 @@ impl Shard {
             self.changing(|shard| shard.remove_expired(&head, now));
         }
         self.expire_tombstones(now, &mut budget);
+        self.age_absences(now);
         self.sweep_tokens(budget.min(16) as usize);
         if budget == 0 {
             return true;

@@ -124,7 +124,7 @@ impl Shard {
     /// Ends the snapshot, if there is one, and tells what has been written.
     pub fn end_save(&mut self) -> Option<CoreSummary> {
         let Saving { part, mut summary, .. } = *self.saving.take()?;
-        self.is_watched = self.feed.is_some() || self.journal.is_some();
+        self.note_watchers();
         if let Some(Part::String { item, .. }) = part {
             self.unpin(item);
         }

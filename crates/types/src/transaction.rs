@@ -33,8 +33,34 @@ pub const KEYS_MAX: usize = 16 << 10;
 pub const TOO_LARGE: &[u8] =
     b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
 
-/// The CAS token and deadline of an item; `None` if there is none.
-pub type Seen = Option<(u64, Deadline)>;
+/// What was found under a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seen {
+    /// No item.
+    Nothing,
+    /// No item, and this mark of the key's last removal. A later one has a higher mark.
+    NothingSince(u64),
+    /// An item with this CAS token and deadline.
+    Item(u64, Deadline),
+}
+
+impl Seen {
+    /// Whether a key is unchanged under which `found` is now; `removal` tells the mark of its last removal.
+    pub fn holds(self, found: Self, removal: impl FnOnce() -> u64) -> bool {
+        match self {
+            // A mark that has been forgotten is lower.
+            Self::NothingSince(mark) => found == Self::Nothing && removal() <= mark,
+            seen => seen == found,
+        }
+    }
+}
+
+/// The content of the [`Response::Data`] that tells WATCH of [`Seen::NothingSince`].
+pub fn absence(mark: u64) -> Vec<u8> {
+    let mut data = Vec::new();
+    DataWriter(&mut data).integer(mark as i64);
+    data
+}
 
 /// What a request is there for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +69,8 @@ pub enum Role {
     Condition(Seen),
     /// It is performed, whatever became of the others.
     Command,
+    /// The same for an inspection, whose miss is answered as an [`absence`].
+    Watch,
     /// The same, but if it finds no memory the whole transaction is undone.
     Required,
     /// The same for a store of what the key of the step before it has, with flags and deadline. If that is
@@ -65,20 +93,20 @@ impl<'b> TransactionStep<'b> {
     /// Appends it to a list of steps.
     pub fn write(&self, steps: &mut Vec<u8>) {
         let request = Request { hash: self.request.hash.public(), ..self.request };
-        let (role, seen) = match self.role {
-            Role::Command => (0, None),
-            Role::Required => (1, None),
-            Role::Copy => (4, None),
-            Role::Link(link) => (FIRST_LINK + link.code(), None),
-            Role::Condition(seen) => (2 + u8::from(seen.is_some()), seen),
+        let (role, numbers): (u8, &[u64]) = match self.role {
+            Role::Command => (0, &[]),
+            Role::Required => (1, &[]),
+            Role::Condition(Seen::Nothing) => (2, &[]),
+            Role::Condition(Seen::Item(cas, deadline)) => (3, &[cas, deadline.as_millis()]),
+            Role::Copy => (4, &[]),
+            Role::Condition(Seen::NothingSince(mark)) => (5, &[mark]),
+            Role::Watch => (6, &[]),
+            Role::Link(link) => (FIRST_LINK + link.code(), &[]),
         };
         let bytes = codec::encoded_request_bytes(&request);
-        steps.put_u32((1 + seen.map_or(0, |_| 16) + bytes) as u32);
+        steps.put_u32((1 + size_of_val(numbers) + bytes) as u32);
         steps.put_u8(role);
-        if let Some((cas, deadline)) = seen {
-            steps.put_u64(cas);
-            steps.put_u64(deadline.as_millis());
-        }
+        numbers.iter().for_each(|number| steps.put_u64(*number));
         let start = steps.len();
         steps.resize(start + bytes, 0);
         codec::encode_request(&request, &mut steps[start..]);
@@ -101,9 +129,11 @@ impl<'b> TransactionStep<'b> {
         let role = match reader.u8()? {
             0 => Role::Command,
             1 => Role::Required,
-            2 => Role::Condition(None),
-            3 => Role::Condition(Some((reader.u64()?, Deadline::from_millis(reader.u64()?)))),
+            2 => Role::Condition(Seen::Nothing),
+            3 => Role::Condition(Seen::Item(reader.u64()?, Deadline::from_millis(reader.u64()?))),
             4 => Role::Copy,
+            5 => Role::Condition(Seen::NothingSince(reader.u64()?)),
+            6 => Role::Watch,
             code => {
                 let link = code.checked_sub(FIRST_LINK).and_then(Link::from_code);
                 Role::Link(link.ok_or(CodecError::Unknown)?)
@@ -131,8 +161,12 @@ pub fn steps_of<'b>(operation: &Operation<'b>) -> Option<&'b [u8]> {
 /// What WATCH remembers of the answer to a read.
 pub fn seen_in(response: &Response<'_>) -> Seen {
     match response {
-        Response::Hit(hit) => Some((hit.cas, hit.deadline)),
-        _ => None,
+        Response::Hit(hit) => Seen::Item(hit.cas, hit.deadline),
+        Response::Data(Data(data)) => match Data(data).next() {
+            Some(DataItem::Integer(mark)) => Seen::NothingSince(mark as u64),
+            _ => Seen::Nothing,
+        },
+        _ => Seen::Nothing,
     }
 }
 
@@ -191,10 +225,10 @@ mod tests {
 
     #[test]
     fn steps_read_back_and_truncated_ones_are_refused() {
-        let seen = Some((7, Deadline::from_millis(9)));
-        for role in [Role::Command, Role::Required, Role::Copy]
+        let seen = [Seen::Nothing, Seen::NothingSince(8), Seen::Item(7, Deadline::from_millis(9))];
+        for role in [Role::Command, Role::Required, Role::Copy, Role::Watch]
             .into_iter()
-            .chain([None, seen].map(Role::Condition))
+            .chain(seen.map(Role::Condition))
             .chain(Link::all().map(Role::Link))
         {
             let steps = written(role, Operation::Store(Store::set(b"value")));

@@ -6,7 +6,7 @@ use ringlane_types::hash::HashSecret;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::transaction::{Role, TransactionOutcome, TransactionStep, answers_in};
+use ringlane_types::transaction::{Role, Seen, TransactionOutcome, TransactionStep, answers_in};
 
 use super::{Asked, Kind, Owned, Workload};
 use crate::node::Answer;
@@ -41,7 +41,7 @@ impl Owned {
     /// The steps of a transaction on the keys of `number`, which stores `self.value`.
     pub fn steps(&self, number: u32, token: Option<u64>, databases: u8) -> Vec<u8> {
         let [first, second, register] = keys_of(number);
-        let condition = token.map(|token| Role::Condition(Some((token, Deadline::NEVER))));
+        let condition = token.map(|token| Role::Condition(Seen::Item(token, Deadline::NEVER)));
         let condition = condition.map(|role| (role, &first, Kind::Get));
         let commands =
             [(&first, Kind::Increment), (&register, Kind::Set), (&second, Kind::Increment)];

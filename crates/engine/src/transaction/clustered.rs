@@ -169,6 +169,10 @@ impl Replicating {
         if transaction.parts[due].asking.tags.is_empty() && has_steps {
             transaction.parts[due].asking = match transaction.copying_steps() {
                 Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter(), pinned) },
+                None if transaction.is_watch() => {
+                    let watch = |step| TransactionStep { role: Role::Watch, ..step };
+                    Asking::of(transaction.parts[due].steps().map(watch), pinned)
+                }
                 None => Asking::of(transaction.parts[due].steps(), pinned),
             };
         }

@@ -3,8 +3,8 @@
 use super::{Pause, Transaction, Verdict, decoded};
 use crate::Engine;
 use ringlane_types::request::{Get, Operation, Request, Response};
-use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES};
+use ringlane_types::time::Instant;
+use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
 
 impl Engine {
     /// Locks the keys of a part, compares the watched ones, and adds up how long the answers may be.
@@ -43,17 +43,18 @@ impl Engine {
                 part.locked = next;
             }
             if transaction.script.is_some() {
-                let held = self.look_at(&request, now).map_or(0, |(_, bytes)| bytes);
+                let (_, held) = self.look_at(&request, now);
                 part.scripted.held.push(held as u32);
             }
             if let Some(watched) = part.watched.get(transaction.number) {
-                if self.look_at(&request, now).map(|(seen, _)| seen) != *watched {
+                let (found, _) = self.look_at(&request, now);
+                if !watched.holds(found, || self.shard.removals_of(request.hash)) {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
                 }
             } else if !transaction.is_lone && transaction.script.is_none() {
                 let most = self.config.shard.item_bytes_max as usize;
-                let held = || self.look_at(&request, now).map_or(0, |(_, bytes)| bytes);
+                let held = || self.look_at(&request, now).1;
                 let value_bytes =
                     transaction.expected.value_bytes((&request, message.len()), most, held);
                 transaction.expected_bytes += SHORT_ANSWER_BYTES + request.key.len() + value_bytes;
@@ -64,12 +65,12 @@ impl Engine {
         Ok(())
     }
 
-    /// The CAS token and deadline of the item with a request's key, and the length of its value.
-    fn look_at(&mut self, request: &Request<'_>, now: Instant) -> Option<((u64, Deadline), usize)> {
+    /// What is under a request's key, and the length of its value.
+    fn look_at(&mut self, request: &Request<'_>, now: Instant) -> (Seen, usize) {
         let request = Request { operation: Operation::Get(Get::INSPECT), ..*request };
         match self.shard.execute(&request, now) {
-            Response::Hit(hit) => Some(((hit.cas, hit.deadline), hit.value_bytes as usize)),
-            _ => None,
+            Response::Hit(hit) => (Seen::Item(hit.cas, hit.deadline), hit.value_bytes as usize),
+            _ => (Seen::Nothing, 0),
         }
     }
 

@@ -3,8 +3,10 @@
 use super::{Part, Pause, Transaction, Verdict, decoded};
 use crate::{Engine, quantum};
 use ringlane_shard::LongCall;
+use ringlane_types::data::Data;
 use ringlane_types::request::{Allowance, NEEDS_SLICES, Response};
 use ringlane_types::time::Instant;
+use ringlane_types::transaction::absence;
 
 impl Engine {
     /// Performs the requests of a part.
@@ -25,7 +27,7 @@ impl Engine {
         now: Instant,
         budget: &mut u32,
     ) -> Result<(), Pause> {
-        let is_short = transaction.is_short();
+        let (is_short, is_watch) = (transaction.is_short(), transaction.is_watch());
         let is_own = transaction.client.core == self.config.core;
         let Transaction { parts, position, number, room, is_inspection, unfinished, .. } =
             transaction;
@@ -62,7 +64,13 @@ impl Engine {
                     let moved = self.perform_link(script, link, &request, now, answers);
                     *budget = budget.saturating_sub(moved);
                 } else if *is_inspection {
-                    answer(&self.shard.execute(&request, now));
+                    match self.shard.execute(&request, now) {
+                        Response::Miss if is_watch => {
+                            let removals = self.shard.watch_absence(request.hash, now);
+                            answer(&Response::Data(Data(&absence(removals))));
+                        }
+                        response => answer(&response),
+                    }
                 } else {
                     self.perform_alone(&request, now, answer);
                 }

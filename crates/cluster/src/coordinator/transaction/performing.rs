@@ -8,11 +8,11 @@ use crate::record::{Record, RecordBuf};
 use ringlane_functions::Chain;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
-use ringlane_types::data::NextPart;
+use ringlane_types::data::{Data, NextPart};
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Allowance, Get, Operation as Command, Request, Response};
-use ringlane_types::transaction::{Expected, Link, Role, TransactionStep, seen_in};
+use ringlane_types::transaction::{Expected, Link, Role, TransactionStep, absence, seen_in};
 
 mod copying;
 mod programs;
@@ -87,7 +87,8 @@ impl Coordinator {
                 let mut look = Request { operation: Command::Get(Get::INSPECT), ..request };
                 found.clear();
                 self.execute_request(&mut look, Version::NONE, &mut found, turn);
-                if seen_in(&codec::decode_response(&found).expect("of the store")) != seen {
+                let found = seen_in(&codec::decode_response(&found).expect("of the store"));
+                if !seen.holds(found, || turn.held_version(key).0) {
                     return Err(Refusal::Changed);
                 }
             } else {
@@ -163,6 +164,16 @@ impl Coordinator {
         let request = &step.request.with_allowance(Allowance::FULL);
         match (step.role, request.operation) {
             (Role::Link(link), _) => self.follow_link(steps, work, (link, request), answer, turn),
+            (Role::Watch, Command::Get(_)) => {
+                self.perform_request(&mut steps.is_trial, work, request, answer, turn)?;
+                if let Ok(Response::Miss) = codec::decode_response(answer) {
+                    // Each removal leaves a tombstone with a higher version.
+                    let data = absence(turn.held_version(request.full_key()).0);
+                    answer.clear();
+                    codec::append_response(&Response::Data(Data(&data)), answer);
+                }
+                Ok(Answered::Yes)
+            }
             (Role::Copy, Command::Store(_)) => {
                 let source = steps.previous.and_then(|at| TransactionStep::at(list, at));
                 let Some((source, _)) = source else { return Ok(Answered::Never) };

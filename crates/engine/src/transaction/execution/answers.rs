@@ -20,7 +20,7 @@ use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::transaction::{Seen, seen_in};
 
 /// What no key ever has: the item would have expired.
-const NEVER_SEEN: Seen = Some((0, Deadline::from_millis(1)));
+const NEVER_SEEN: Seen = Seen::Item(0, Deadline::from_millis(1));
 
 impl Engine {
     /// Writes the only answer of a transaction, or begins the list of its answers. True if that was all.

@@ -11,6 +11,7 @@ use ringlane_types::command::Access;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Get, Operation, Request, Store};
 use ringlane_types::time::Deadline;
+use ringlane_types::transaction::Seen;
 
 impl Engine {
     /// Decodes what is to be done. False if that goes on in another turn.
@@ -54,7 +55,7 @@ impl Engine {
                 };
                 take_word(commands, position).expect("pairs");
                 let request = inspection(key, *database, context);
-                transaction.expect(self.owner(&request), &request, None);
+                transaction.expect(self.owner(&request), &request, Seen::Nothing);
             }
         }
         true

@@ -14,7 +14,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
-use ringlane_types::time::Deadline;
+use ringlane_types::transaction::Seen;
 
 /// What a connection has said since MULTI or WATCH.
 #[derive(Debug, Default)]
@@ -44,8 +44,8 @@ pub struct Watched {
     pub key: Box<[u8]>,
     /// Its hash, which also names the database.
     pub hash: KeyHash,
-    /// The CAS token and deadline of the item; `None` if there was none.
-    pub seen: Option<(u64, Deadline)>,
+    /// What was there.
+    pub seen: Seen,
 }
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
