@@ -274,6 +274,9 @@ impl Engine {
             }
         };
         let mut refuse = |text: &[u8]| {
+            if purpose == Purpose::Watch {
+                decoder.note_unwatched();
+            }
             if form.is_answered() {
                 out.bytes(text);
             }

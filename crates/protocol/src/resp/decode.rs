@@ -369,6 +369,9 @@ impl RespDecoder {
             }
             Ok(command) if self.holds_up(command, words, end, context) => {
                 self.note_refusal();
+                if command == RespCommand::Watch {
+                    self.note_unwatched();
+                }
                 Err(too_long(command, context.limits.command_bytes_max()))
             }
             Ok(command) if self.mode == Mode::Stranger && !command.is_for_strangers() => {

@@ -187,6 +187,12 @@ impl RespDecoder {
         collected.watched.push(watched);
     }
 
+    /// Notes that a limit which Redis lacks has refused WATCH. EXEC may be on its way, and must not go unguarded.
+    #[cold]
+    pub fn note_unwatched(&mut self) {
+        self.transaction.get_or_insert_default().refuse(DISCARDED);
+    }
+
     /// Chooses the database of all later requests.
     pub fn select(&mut self, database: Database) {
         self.database = database;
@@ -301,10 +307,13 @@ impl RespDecoder {
                 self.drop_collected();
                 Err(TOO_LONG.into())
             }
-            Watch => match { call.arguments }.all(is_key) {
-                true => Ok(call.transact(TransactionCommand::Watch(call.arguments))),
-                false => Err(KEY_LENGTH),
-            },
+            Watch if { call.arguments }.all(is_key) => {
+                Ok(call.transact(TransactionCommand::Watch(call.arguments)))
+            }
+            Watch => {
+                self.note_unwatched();
+                Err(KEY_LENGTH)
+            }
             other => unreachable!("{other:?} is not about transactions"),
         }
     }
