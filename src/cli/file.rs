@@ -70,6 +70,9 @@ mod tests {
             address-requests = 1000
             address-memory = "16MiB"
             connection-memory = "32MiB"
+            max-arguments = 1000
+            query-buffer = "2MiB"
+            output-buffer = "64KiB"
             subscriber-queue = "1MiB"
             tracking-memory = "1MiB"
             idle-timeout = 60

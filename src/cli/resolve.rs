@@ -103,12 +103,20 @@ fn replace_defaults(settings: &Settings, config: &mut Config) {
         busy_poll => busy_poll;
         gather => gather;
         log_format => log_format;
+        max_arguments => queues.words_max;
         subscriber_queue => queues.subscriber_bytes_max;
         scripts => scripts.are_on;
         script_memory => scripts.memory_bytes;
         script_instructions => scripts.instructions_max;
         script_time_limit => scripts.time_limit;
         script_busy_after => scripts.busy_after;
+    }
+    for (given, bytes) in [
+        (settings.query_buffer, &mut config.queues.multiget_line_bytes_max),
+        (settings.output_buffer, &mut config.queues.output_bytes_max),
+    ] {
+        // A size that is far too high stays too high, for the check to say so.
+        *bytes = given.map_or(*bytes, |size| size.0.try_into().unwrap_or(u32::MAX));
     }
 }
 

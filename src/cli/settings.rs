@@ -82,6 +82,18 @@ pub struct Settings {
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]
     pub connection_memory: Option<MemorySize>,
+    /// Most words of a Redis command; more close the connection [default: 1048576]
+    #[arg(long, value_name = "COUNT", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub max_arguments: Option<PositiveNumber>,
+    /// Longest Redis command or get line; a longer one closes the connection [default: 8MiB]
+    #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub query_buffer: Option<MemorySize>,
+    /// Unsent answers of one connection; beyond, its requests wait [default: 256KiB]
+    #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
+    #[serde(deserialize_with = "text")]
+    pub output_buffer: Option<MemorySize>,
     /// Messages that may wait for one subscriber; slower subscribers are disconnected [default: 8MiB]
     #[arg(long, value_name = "SIZE", help_heading = NETWORK)]
     #[serde(deserialize_with = "text")]

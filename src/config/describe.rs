@@ -38,6 +38,7 @@ pub fn each_setting(config: &Config, mut line: impl FnMut(&str, String)) {
         line("per address", per_address(config));
     }
     line("connection mem", Size(config.connection_memory_bytes).to_string());
+    line("per client", per_client(config));
     line("subscriber queue", Size(config.queues.subscriber_bytes_max).to_string());
     line("tracking memory", Size(config.tracking_memory_bytes).to_string());
     line("idle timeout", span(config.idle_timeout, "none"));
@@ -223,6 +224,12 @@ fn mebibytes(bytes: u64) -> String {
         .trim_end_matches('.')
         .to_owned()
         + "MiB"
+}
+
+fn per_client(config: &Config) -> String {
+    let (query, output) = (config.limits().query_bytes_max(), config.queues.output_bytes_max);
+    let (query, output) = (Size(query as u64), Size(output.into()));
+    format!("{} arguments, {query} of a command, {output} unsent", config.queues.words_max)
 }
 
 fn per_address(config: &Config) -> String {

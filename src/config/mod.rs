@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 mod address_limits;
+mod client_limits;
 pub mod cluster;
 pub mod describe;
 mod journal;
@@ -256,8 +257,10 @@ pub struct Queues {
     pub pipeline_depth_max: u32,
     /// Longest line in bytes; a longer one closes the connection.
     pub line_bytes_max: u32,
-    /// Longest `get` or `gets` line in bytes; a longer one closes the connection.
+    /// Longest `get` or `gets` line, and command of Redis, in bytes; a longer one closes the connection.
     pub multiget_line_bytes_max: u32,
+    /// Most words of a command of Redis; more close the connection.
+    pub words_max: u32,
     /// Data blocks of at least this many bytes are received straight into their item.
     pub body_bytes_streamed: u32,
     /// Bytes of a core's table of channels and patterns with their subscribers; beyond, a subscription
@@ -283,6 +286,7 @@ impl Default for Queues {
             pipeline_depth_max: 1024,
             line_bytes_max: limits.line_bytes_max as u32,
             multiget_line_bytes_max: limits.multiget_line_bytes_max as u32,
+            words_max: limits.words_max as u32,
             body_bytes_streamed: limits.body_bytes_streamed,
             subscription_bytes_max: 28 << 20,
             patterns_max: 1024,
@@ -417,6 +421,7 @@ impl Config {
             item_bytes_max: self.item_bytes_max,
             line_bytes_max: self.queues.line_bytes_max as usize,
             multiget_line_bytes_max: self.queues.multiget_line_bytes_max as usize,
+            words_max: self.queues.words_max as usize,
             body_bytes_streamed: self.queues.body_bytes_streamed,
             transaction_bytes_max: self.core_connection_memory() / 4,
             databases: self.databases,
@@ -536,6 +541,7 @@ impl Queues {
         require(self.receive_buffer_bytes >= 256, || {
             format!("receive buffers of {} bytes are below 256", self.receive_buffer_bytes)
         })?;
+        self.check_client_limits()?;
         require(self.pipeline_depth_max > 0, || {
             "a pipeline depth of 0 admits no request: allow at least 1".into()
         })

@@ -12,8 +12,12 @@ pub struct Limits {
     /// A line that has no end after this many bytes closes the connection (memcached: 2048),
     /// except `get` and `gets`, which `multiget_line_bytes_max` bounds.
     pub line_bytes_max: usize,
-    /// Longest accepted `get` or `gets` line, in bytes; a longer one closes the connection.
+    /// Longest accepted `get` or `gets` line, in bytes; a longer one closes the connection. The same for a
+    /// command of Redis, unless [`Limits::command_bytes_max`] is more.
     pub multiget_line_bytes_max: usize,
+    /// Most words of an array in Redis' protocol, [`Limits::WORDS_LEAST`] to [`Limits::WORDS_MOST`]; more close
+    /// the connection.
+    pub words_max: usize,
     /// A store whose data block is at least this long is returned before its data has arrived, as
     /// [`Step::StoreHeader`](crate::Step::StoreHeader).
     pub body_bytes_streamed: u32,
@@ -34,6 +38,7 @@ impl Default for Limits {
             item_bytes_max: 1 << 20,
             line_bytes_max: 2048,
             multiget_line_bytes_max: 8 << 20,
+            words_max: Self::WORDS_MOST,
             body_bytes_streamed: 16 << 10,
             transaction_bytes_max: 8 << 20,
             databases: Database::COUNT_MAX as u8,
@@ -44,6 +49,16 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// The lowest [`Limits::words_max`]: shorter commands are not counted.
+    pub const WORDS_LEAST: usize = 16;
+    /// The highest, as in Redis 6.
+    pub const WORDS_MOST: usize = 1 << 20;
+
+    /// Most bytes of a command of Redis that is received as a whole.
+    pub fn query_bytes_max(&self) -> usize {
+        self.multiget_line_bytes_max.max(self.command_bytes_max())
+    }
+
     /// Database `number`, if there is one.
     pub fn database(&self, number: u64) -> Option<Database> {
         let number = u8::try_from(number).ok().filter(|number| *number < self.databases)?;

@@ -30,6 +30,7 @@ const WORD_BYTES_MAX: usize = 256;
 /// Assignments that only CONFIG SET makes, for [`apply`].
 const LITTLE_MEMORY: &str = "redis: maxmemory";
 const SCHEDULE: &str = "redis: save";
+const LONGEST_VALUE: &str = "redis: proto-max-bulk-len";
 const NOTHING: &str = "redis: nothing";
 const IMMUTABLE: &str = "can't set immutable config";
 
@@ -82,6 +83,10 @@ fn translate(name: &str, value: &str) -> Result<Assignment, String> {
             }
         }
         "save" => (SCHEDULE, value.into()),
+        "proto-max-bulk-len" => {
+            let bytes = memory_size(value.as_bytes()).ok_or("argument must be a memory value")?;
+            (LONGEST_VALUE, bytes.to_string())
+        }
         // It chooses among encodings of which there is one here.
         "list-compress-depth" => (NOTHING, number(0, i32::MAX.into())?),
         "maxmemory-policy" => {
@@ -125,6 +130,9 @@ pub(super) fn apply(
             config.starved_bytes = Some(bytes);
         }
         (SCHEDULE, _) => require(value == schedule(config), || IMMUTABLE.into())?,
+        (LONGEST_VALUE, bytes) => {
+            require(bytes == Ok(config.item_bytes_max.into()), || IMMUTABLE.into())?;
+        }
         (NOTHING, _) => {}
         _ => return Ok(false),
     }

@@ -321,7 +321,7 @@ impl RespDecoder {
         // What is collected for a transaction must be whole.
         let streams = !matches!(self.mode, Mode::Collecting | Mode::Stranger);
         if self.mode == Mode::Stranger
-            && let Err(refusal) = check_stranger(input)
+            && let Err(refusal) = check_stranger(input, context.limits)
         {
             return self.close_after(refusal, context);
         }

@@ -155,6 +155,19 @@ fn what_is_no_array_of_strings_ends_the_connection_with_a_reason() {
 }
 
 #[test]
+fn an_array_has_as_many_words_as_the_limit_allows() {
+    let limits = Limits { words_max: 20, ..limits() };
+    let closes = |words| {
+        let input = command(&vec![&b"DEL"[..]; words]);
+        asked(Decoder::Resp(RespDecoder::default()), &limits, &input, 7).contains(&"close".into())
+    };
+    assert!(!closes(20) && closes(21));
+    let line = ["DEL ".repeat(21), "\n".into()].concat();
+    let steps = asked(Decoder::Resp(RespDecoder::default()), &limits, line.as_bytes(), 7);
+    assert_eq!(steps.last().expect("an error"), "close");
+}
+
+#[test]
 fn a_line_asks_what_an_array_of_its_words_does() {
     let cases: [(&str, &[&[u8]]); 8] = [
         ("get key\r", &[b"get", b"key"]),

@@ -103,6 +103,8 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
             "client-output-buffer-limit",
             format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", config.queues.subscriber_bytes_max),
         ),
+        ("client-query-buffer-limit", config.limits().query_bytes_max().to_string()),
+        ("proto-max-bulk-len", config.item_bytes_max.to_string()),
         ("busy-reply-threshold", config.scripts.busy_after.as_millis().to_string()),
         ("lua-time-limit", config.scripts.busy_after.as_millis().to_string()),
         ("databases", config.limits().databases.to_string()),

@@ -7,8 +7,6 @@ use crate::resp::options::{Refusal, integer};
 use ringlane_types::call::bulk_length;
 use ringlane_types::key::KEY_BYTES_MAX;
 
-/// Maximum words of a command, as in Redis.
-const WORDS_MAX: usize = 1 << 20;
 /// Longest line that announces a length.
 const LENGTH_LINE_BYTES_MAX: usize = 16;
 
@@ -27,7 +25,7 @@ const WORD_BYTES_MAX: usize = 1 << 30;
 
 /// Where the bits of [`Words::unfit`] stand.
 const UNFIT_SHIFT: u32 = 30;
-const _: () = assert!(WORDS_MAX < 1 << UNFIT_SHIFT);
+const _: () = assert!(Limits::WORDS_MOST < 1 << UNFIT_SHIFT);
 
 /// What is known of the words of a whole command without looking at each again.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,9 +74,11 @@ impl Arrival {
         streams: bool,
         limits: &Limits,
     ) -> Result<Scanned, Refusal> {
-        let bytes_max = limits.multiget_line_bytes_max.max(limits.command_bytes_max());
+        let bytes_max = limits.query_bytes_max();
         debug_assert!(input.first().is_none_or(|&kind| kind == b'*'), "lines are no arrays");
-        let Some((count, first)) = word_count(input)? else { return Ok(Scanned::Incomplete) };
+        let Some((count, first)) = word_count(input, limits.words_max)? else {
+            return Ok(Scanned::Incomplete);
+        };
         let (mut at, mut left) = match self.scanned {
             0 => (first, count),
             at => (at as usize, self.words_left() as usize),
@@ -121,7 +121,7 @@ pub(super) fn is_set_value(input: &[u8], left: usize) -> bool {
 
 /// The number of words that the first line of `input` announces, and the line's length. `None` if it has
 /// not wholly arrived.
-pub(super) fn word_count(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
+pub(super) fn word_count(input: &[u8], most: usize) -> Result<Option<(usize, usize)>, Refusal> {
     const INVALID: Refusal = Refusal::Borrowed("ERR Protocol error: invalid multibulk length");
     if let [_, digit @ b'0'..=b'9', b'\r', b'\n', ..] = input {
         return Ok(Some((usize::from(digit - b'0'), 4)));
@@ -133,7 +133,7 @@ pub(super) fn word_count(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal
     let count = line[1..end].strip_suffix(b"\r").ok_or(INVALID)?;
     // A negative count, like none, asks nothing.
     let words = usize::try_from(integer(count).map_err(|_| INVALID)?).unwrap_or(0);
-    if words > WORDS_MAX { Err(INVALID) } else { Ok(Some((words, end + 1))) }
+    if words > most { Err(INVALID) } else { Ok(Some((words, end + 1))) }
 }
 
 /// The length of the word that `input` begins with, and that of the line which announces it. `None` if the

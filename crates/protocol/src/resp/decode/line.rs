@@ -163,6 +163,11 @@ impl RespDecoder {
                 }
             }
         }
+        // A transaction keeps it as an array, and reads that again.
+        let (limits, array_bytes) = (context.limits, "*99999\r\n".len() + list.len());
+        if words.count > limits.words_max || array_bytes > limits.query_bytes_max() {
+            return self.close_after("ERR Protocol error: too big inline request", context);
+        }
         let arguments = Arguments(context.scratch.alloc_slice_copy(&list));
         let is_http = |name: &[u8]| {
             [&b"POST"[..], b"Host:"].iter().any(|word| name.eq_ignore_ascii_case(word))

@@ -8,7 +8,7 @@ use super::{Decoded, Facts, Mode, RespDecoder};
 use crate::resp::encode::WRONG_PASSWORD;
 use crate::resp::options::SYNTAX;
 use crate::resp::{RespCommand, RespForm};
-use crate::{AdminCommand, Step};
+use crate::{AdminCommand, Limits, Step};
 use ringlane_types::users::{Credentials, DEFAULT_USER, User};
 
 pub(super) const UNAUTHENTICATED: &str = "NOAUTH Authentication required.";
@@ -32,9 +32,9 @@ impl RespCommand {
 
 /// Refuses a command that is longer than those which log in. Redis' words.
 #[cold]
-pub(super) fn check_stranger(input: &[u8]) -> Result<(), &'static str> {
+pub(super) fn check_stranger(input: &[u8], limits: &Limits) -> Result<(), &'static str> {
     // What is malformed besides is found by those who read it.
-    let Ok(Some((words, mut at))) = word_count(input) else { return Ok(()) };
+    let Ok(Some((words, mut at))) = word_count(input, limits.words_max) else { return Ok(()) };
     if words > STRANGERS_WORDS_MAX {
         return Err("ERR Protocol error: unauthenticated multibulk length");
     }

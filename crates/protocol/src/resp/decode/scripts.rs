@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::arrival::word_count;
 use super::invocation::Invocation;
 use super::{Decoded, Facts, RespDecoder, acl, find};
+use crate::Limits;
 use crate::resp::{RespCommand, TransactionCommand};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories};
@@ -66,7 +67,7 @@ impl<'b> Invocation<'b, '_> {
 
 /// The command of an array that a script has made, its words and their number.
 fn scripted(array: &[u8]) -> Option<(RespCommand, usize, Arguments<'_>)> {
-    let (count, line) = word_count(array).ok()??;
+    let (count, line) = word_count(array, Limits::WORDS_MOST).ok()??;
     let mut rest = Arguments(&array[line..]);
     let command = find(rest.next()?, &mut rest).ok()?;
     Some((command, count, Arguments(&array[line..])))

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use super::arrival::word_count;
 use super::line::LineWords;
 use super::{RespDecoder, find};
+use crate::Limits;
 use crate::resp::RespCommand;
 use crate::resp::introspection::keys_among;
 use ringlane_types::call::{Arguments, bulk_length};
@@ -44,7 +45,7 @@ impl<'b> Spoken<'b> {
     pub fn read(input: &'b [u8]) -> Option<Self> {
         let (list, count) = match input.first()? {
             b'*' => {
-                let (count, first) = word_count(input).ok()??;
+                let (count, first) = word_count(input, Limits::WORDS_MOST).ok()??;
                 (Cow::Borrowed(&input[first..]), count)
             }
             _ => {
@@ -66,7 +67,9 @@ impl<'b> Spoken<'b> {
     /// What follows the command, or the last words of one, with which `input` begins.
     pub fn behind(input: &[u8]) -> &[u8] {
         let (count, first) = match input.first() {
-            Some(b'*') => word_count(input).ok().flatten().unwrap_or((0, input.len())),
+            Some(b'*') => {
+                word_count(input, Limits::WORDS_MOST).ok().flatten().unwrap_or((0, input.len()))
+            }
             Some(b'$') => (usize::MAX, 0),
             _ => (0, memchr::memchr(b'\n', input).map_or(input.len(), |end| end + 1)),
         };

@@ -9,7 +9,7 @@ use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::{Decoded, Mode, RespDecoder, is_key};
 use crate::resp::options::Refusal;
 use crate::resp::{RespCommand, TransactionCommand};
-use crate::{Answer, Context, Step};
+use crate::{Answer, Context, Limits, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
@@ -155,7 +155,7 @@ impl RespDecoder {
     pub fn next_planned<'b>(&mut self, commands: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if self.keys.is_none()
             && commands.starts_with(b"*")
-            && let Ok(Some((count, line))) = word_count(commands)
+            && let Ok(Some((count, line))) = word_count(commands, Limits::WORDS_MOST)
             && let mut words = Arguments(&commands[line..])
             && let Some(name) = words.next()
             && (name.eq_ignore_ascii_case(b"CLIENT") || name.eq_ignore_ascii_case(b"COMMAND"))
