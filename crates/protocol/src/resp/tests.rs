@@ -155,6 +155,18 @@ fn what_is_no_array_of_strings_ends_the_connection_with_a_reason() {
 }
 
 #[test]
+fn a_length_without_an_end_is_awaited_as_long_as_a_line_but_not_from_a_stranger() {
+    for start in [&b"*"[..], b"*1\r\n$"] {
+        let closes = |decoder, bytes| {
+            let input = [start, &vec![b'7'; bytes]].concat();
+            asked(Decoder::Resp(decoder), &limits(), &input, 1000).contains(&"close".into())
+        };
+        assert!(!closes(RespDecoder::default(), 65_000) && closes(RespDecoder::default(), 66_000));
+        assert!(closes(RespDecoder::guarded(), 20));
+    }
+}
+
+#[test]
 fn an_array_has_as_many_words_as_the_limit_allows() {
     let limits = Limits { words_max: 20, ..limits() };
     let closes = |words| {

@@ -7,6 +7,8 @@ use crate::resp::options::{Refusal, integer};
 use ringlane_types::call::bulk_length;
 use ringlane_types::key::KEY_BYTES_MAX;
 
+/// Longest line, as in Redis.
+pub(super) const LINE_BYTES_MAX: usize = 64 << 10;
 /// Longest line that announces a length.
 const LENGTH_LINE_BYTES_MAX: usize = 16;
 
@@ -128,7 +130,7 @@ pub(super) fn word_count(input: &[u8], most: usize) -> Result<Option<(usize, usi
     }
     let line = &input[..input.len().min(LENGTH_LINE_BYTES_MAX)];
     let Some(end) = memchr::memchr(b'\n', line) else {
-        return if line.len() < LENGTH_LINE_BYTES_MAX { Ok(None) } else { Err(INVALID) };
+        return without_length(input, INVALID, "ERR Protocol error: too big mbulk count string");
     };
     let count = line[1..end].strip_suffix(b"\r").ok_or(INVALID)?;
     // A negative count, like none, asks nothing.
@@ -141,9 +143,29 @@ pub(super) fn word_count(input: &[u8], most: usize) -> Result<Option<(usize, usi
 /// here: they find the words again.
 #[inline]
 pub(super) fn word_length(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
+    const INVALID: Refusal = Refusal::Borrowed("ERR Protocol error: invalid bulk length");
     match bulk_length(input) {
-        None if input.len() < LENGTH_LINE_BYTES_MAX && !input.contains(&b'\n') => Ok(None),
         Some(length @ (..=WORD_BYTES_MAX, _)) => Ok(Some(length)),
-        _ => Err("ERR Protocol error: invalid bulk length".into()),
+        _ => without_length(input, INVALID, "ERR Protocol error: too big bulk count string"),
     }
+}
+
+/// `input` begins with no line that announces a length. As in Redis that is refused only once the line has ended, or
+/// is too long for any: a client that is cut off while it writes does not learn why.
+#[cold]
+fn without_length(
+    input: &[u8],
+    invalid: Refusal,
+    too_big: &'static str,
+) -> Result<Option<(usize, usize)>, Refusal> {
+    match memchr::memchr(b'\n', &input[..input.len().min(LINE_BYTES_MAX + 1)]) {
+        Some(_) => Err(invalid),
+        None if input.len() > LINE_BYTES_MAX => Err(too_big.into()),
+        None => Ok(None),
+    }
+}
+
+/// Whether `input` begins with a line that is too long to announce a length.
+pub(super) fn is_overlong(input: &[u8]) -> bool {
+    input.first_chunk::<LENGTH_LINE_BYTES_MAX>().is_some_and(|line| !line.contains(&b'\n'))
 }

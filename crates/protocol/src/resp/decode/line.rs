@@ -5,13 +5,11 @@
 
 use std::borrow::Cow;
 
+use super::arrival::LINE_BYTES_MAX;
 use super::login::STRANGERS_BYTES_MAX;
 use super::{Arrival, Mode, RespDecoder, Words};
 use crate::{Context, Step};
 use ringlane_types::call::Arguments;
-
-/// Longest line, as in Redis.
-const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A quoted word without an end, or with something right behind it.
 #[derive(Debug, PartialEq, Eq)]

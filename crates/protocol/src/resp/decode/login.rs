@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::arrival::{word_count, word_length};
+use super::arrival::{is_overlong, word_count, word_length};
 use super::invocation::Invocation;
 use super::{Decoded, Facts, Mode, RespDecoder};
 use crate::resp::encode::WRONG_PASSWORD;
@@ -33,16 +33,25 @@ impl RespCommand {
 /// Refuses a command that is longer than those which log in. Redis' words.
 #[cold]
 pub(super) fn check_stranger(input: &[u8], limits: &Limits) -> Result<(), &'static str> {
+    const WORDS: &str = "ERR Protocol error: unauthenticated multibulk length";
+    const BYTES: &str = "ERR Protocol error: unauthenticated bulk length";
+    if is_overlong(input) {
+        return Err(WORDS);
+    }
     // What is malformed besides is found by those who read it.
     let Ok(Some((words, mut at))) = word_count(input, limits.words_max) else { return Ok(()) };
     if words > STRANGERS_WORDS_MAX {
-        return Err("ERR Protocol error: unauthenticated multibulk length");
+        return Err(WORDS);
     }
     for _ in 0..words {
-        let Some(Ok(Some((bytes, line)))) = input.get(at..).map(word_length) else { break };
+        let Some(rest @ [b'$', ..]) = input.get(at..) else { break };
+        if is_overlong(rest) {
+            return Err(BYTES);
+        }
+        let Ok(Some((bytes, line))) = word_length(rest) else { break };
         at += line + bytes + 2;
         if bytes > STRANGERS_WORD_BYTES_MAX || at > STRANGERS_BYTES_MAX {
-            return Err("ERR Protocol error: unauthenticated bulk length");
+            return Err(BYTES);
         }
     }
     Ok(())
