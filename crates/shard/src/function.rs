@@ -11,6 +11,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::{Call, Function};
 use ringlane_types::command::Access;
 use ringlane_types::data::Data;
+use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
@@ -151,6 +152,8 @@ impl Shard {
         match (change, found) {
             (Change::Nothing, _) | (Change::Remove | Change::Expire(_), None) => {}
             (Change::Remove, found) => {
+                let has_expired = KeyEvent::of(&request.operation) == KeyEvent::Expire;
+                self.counters.reclaimed += u64::from(has_expired);
                 self.count_changes(1);
                 self.remove_or_bury(request, found, now);
             }

@@ -224,6 +224,7 @@ impl KeyEvent {
         match self {
             RenameTo => KeyChange::only(RenameFrom),
             MoveTo => KeyChange::only(MoveFrom),
+            Expire => KeyChange::only(Expired),
             LPop | RPop | LRem | LTrim | HDel | HExpired | SRem | SPop | ZRem | ZPopMin
             | ZPopMax | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => {
                 KeyChange { is_emptied: true, ..KeyChange::only(self) }
