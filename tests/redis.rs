@@ -499,6 +499,9 @@ fn settings_change_together_or_not_at_all() {
     assert!(change("maxmemory 1mb").starts_with("-ERR CONFIG SET failed"));
     let mut setting = |name: &str| connection.ask(&format!("CONFIG GET {name}"))[4].clone();
     assert_eq!(setting("timeout").trim(), "0");
+    assert_eq!(connection.ask("CONFIG SET availability-zone east proto-max-bulk-len 1mb"), ["+OK"]);
+    assert_eq!(connection.ask("HELLO").last().expect("a map"), "  east");
+    assert!(connection.ask("CONFIG SET proto-max-bulk-len 2mb")[0].ends_with("immutable config"));
     assert_eq!(connection.ask("CONFIG SET maxclients 1 maxmemory 80mb"), ["+OK"]);
     let mut refused = Connection::open(&server.address, Form::Arrays);
     assert_eq!(refused.next(), ["ERROR Too many open connections"]);

@@ -118,6 +118,8 @@ pub struct Config {
     pub memory_bytes_max: Option<u64>,
     /// A `maxmemory` of less than any node needs, while a client has set one: all that may take memory is refused.
     pub starved_bytes: Option<u64>,
+    /// The zone that CONFIG SET has given to a standalone node, which only tells it; empty for none.
+    pub told_zone: String,
     /// Most items, all cores together. `None` for as many as fit.
     pub items_max: Option<u32>,
     /// Allocate all of that memory at startup and lock it into RAM.
@@ -323,6 +325,7 @@ impl Default for Config {
             memory_bytes: MEMORY_BYTES,
             memory_bytes_max: None,
             starved_bytes: None,
+            told_zone: String::new(),
             items_max: None,
             lock_memory: false,
             item_bytes_max: Limits::default().item_bytes_max,
@@ -391,7 +394,8 @@ impl Config {
 
     /// The zone of the node, if it has one.
     pub fn zone(&self) -> Option<&str> {
-        self.cluster.as_ref().map(|cluster| &cluster.zone[..]).filter(|zone| !zone.is_empty())
+        let zone = self.cluster.as_ref().map_or(&self.told_zone, |cluster| &cluster.zone);
+        Some(&zone[..]).filter(|zone| !zone.is_empty())
     }
 
     /// The settings of each core's shard: an equal part of the memory.

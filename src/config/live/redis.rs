@@ -31,6 +31,7 @@ const WORD_BYTES_MAX: usize = 256;
 const LITTLE_MEMORY: &str = "redis: maxmemory";
 const SCHEDULE: &str = "redis: save";
 const LONGEST_VALUE: &str = "redis: proto-max-bulk-len";
+const ZONE: &str = "redis: availability-zone";
 const NOTHING: &str = "redis: nothing";
 const IMMUTABLE: &str = "can't set immutable config";
 
@@ -83,6 +84,10 @@ fn translate(name: &str, value: &str) -> Result<Assignment, String> {
             }
         }
         "save" => (SCHEDULE, value.into()),
+        "availability-zone" if value.contains(char::is_control) => {
+            return Err("argument must not contain control characters".into());
+        }
+        "availability-zone" => (ZONE, value.into()),
         "proto-max-bulk-len" => {
             let bytes = memory_size(value.as_bytes()).ok_or("argument must be a memory value")?;
             (LONGEST_VALUE, bytes.to_string())
@@ -133,6 +138,11 @@ pub(super) fn apply(
         (LONGEST_VALUE, bytes) => {
             require(bytes == Ok(config.item_bytes_max.into()), || IMMUTABLE.into())?;
         }
+        // Replicas are placed by it.
+        (ZONE, _) if config.cluster.is_some() => {
+            require(value == config.zone().unwrap_or_default(), || IMMUTABLE.into())?;
+        }
+        (ZONE, _) => config.told_zone = value.into(),
         (NOTHING, _) => {}
         _ => return Ok(false),
     }

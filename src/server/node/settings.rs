@@ -62,7 +62,11 @@ impl Node {
         new: Config,
         by: &str,
     ) -> Vec<SettingChange> {
-        let changes = live::differences(&settings, &new);
+        let mut changes = live::differences(&settings, &new);
+        if new.told_zone != settings.told_zone {
+            let (old, new) = (settings.told_zone.clone(), new.told_zone.clone());
+            changes.push(SettingChange { name: "availability-zone", old, new });
+        }
         if changes.is_empty() {
             return changes;
         }

@@ -180,7 +180,8 @@ impl CoreState {
         let version3 = matches!(reply.form, ReplyForm::Resp(form) if form.version3);
         match query {
             RespQuery::Hello => {
-                let (id, zone) = (resp_queries::client_id(core, token), self.node.config.zone());
+                let settings = self.node.settings();
+                let (id, zone) = (resp_queries::client_id(core, token), settings.zone());
                 CommandPlan::Data(resp_queries::answer_hello(id, zone, version3, redis_cluster))
             }
             RespQuery::Redirect(tracking) => self.plan_redirect(tracking, index),

@@ -105,6 +105,7 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ),
         ("client-query-buffer-limit", config.limits().query_bytes_max().to_string()),
         ("proto-max-bulk-len", config.item_bytes_max.to_string()),
+        ("availability-zone", config.zone().unwrap_or_default().to_owned()),
         ("busy-reply-threshold", config.scripts.busy_after.as_millis().to_string()),
         ("lua-time-limit", config.scripts.busy_after.as_millis().to_string()),
         ("databases", config.limits().databases.to_string()),
