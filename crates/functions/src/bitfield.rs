@@ -55,6 +55,7 @@ struct Step {
 #[derive(Clone, Copy)]
 struct Steps<'b> {
     words: Arguments<'b>,
+    bits_max: i64,
     overflow: Overflow,
 }
 
@@ -77,7 +78,7 @@ impl Steps<'_> {
             }
             let (kind, offset) = (self.words.next(), self.words.next().ok_or(SYNTAX)?);
             let number = if changes { Some(self.words.next().ok_or(SYNTAX)?) } else { None };
-            let field = Field::named(kind.ok_or(SYNTAX)?, offset)?;
+            let field = Field::named(kind.ok_or(SYNTAX)?, offset, self.bits_max)?;
             let number = number.map(|number| integer(number).ok_or(NOT_AN_INTEGER)).transpose()?;
             let action = match number {
                 None => Action::Get,
@@ -92,7 +93,7 @@ impl Steps<'_> {
 
 impl Field {
     /// The field of type `kind`, such as `i16` or `u8`, at bit `offset`; `#3` is behind three of its width.
-    fn named(kind: &[u8], offset: &[u8]) -> Result<Self, Refusal> {
+    fn named(kind: &[u8], offset: &[u8], offsets: i64) -> Result<Self, Refusal> {
         let (is_signed, width) = match kind {
             [b'i', width @ ..] => (true, width),
             [b'u', width @ ..] => (false, width),
@@ -105,7 +106,7 @@ impl Field {
             _ => (1, offset),
         };
         let offset = integer(offset).and_then(|offset| offset.checked_mul(unit));
-        let offset = offset.filter(|offset| (0..bits::BITS_MAX).contains(offset));
+        let offset = offset.filter(|offset| (0..offsets).contains(offset));
         let offset = offset.ok_or(bits::OFFSET)? as usize;
         Ok(Self { is_signed, bits: bits as u32, offset })
     }
@@ -160,15 +161,16 @@ impl Field {
 }
 
 /// `[OVERFLOW WRAP|SAT|FAIL] [GET TYPE OFFSET] [SET TYPE OFFSET NUMBER] [INCRBY TYPE OFFSET NUMBER] ...`:
-/// a list with a number for each step. `None` for `context` allows GET only.
+/// a list with a number for each step. Unless it `may_change`, only GET is allowed.
 pub(super) fn bit_field(
     arguments: &Arguments<'_>,
     item: Option<&Item<'_>>,
-    context: Option<&CallContext>,
+    (context, may_change): (&CallContext, bool),
     new: &mut Vec<u8>,
     answer: &mut DataWriter<'_>,
 ) -> Outcome {
-    let first = Steps { words: *arguments, overflow: Overflow::Wrap };
+    let first =
+        Steps { words: *arguments, bits_max: bits::bits_max(context), overflow: Overflow::Wrap };
     let (mut steps, mut count, mut changing) = (first, 0, 0..0);
     while let Some(Step { field, action, .. }) = steps.next()? {
         count += 1;
@@ -184,7 +186,9 @@ pub(super) fn bit_field(
         }
     }
     if !changing.is_empty() {
-        let context = context.ok_or("ERR BITFIELD_RO only supports the GET subcommand")?;
+        if !may_change {
+            return Err("ERR BITFIELD_RO only supports the GET subcommand");
+        }
         if changing.end > context.value_bytes_max {
             return Err(TOO_LONG);
         }
@@ -224,10 +228,8 @@ pub(super) fn bit_field(
             }
         }
     }
-    Ok(match context {
-        Some(context) if !part.is_empty() => {
-            overwritten_if_other(item, context, (changing.start, &part), new)
-        }
-        _ => Change::Nothing,
+    Ok(match part.is_empty() {
+        false => overwritten_if_other(item, context, (changing.start, &part), new),
+        true => Change::Nothing,
     })
 }

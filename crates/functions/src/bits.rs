@@ -10,13 +10,16 @@ use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
 
 pub(super) const OFFSET: Refusal = "ERR bit offset is not an integer or out of range";
-/// Redis' limit: 512 MiB.
-pub(super) const BITS_MAX: i64 = 1 << 32;
+
+/// Above all offsets: Redis' default of 512 MiB, unless values may be longer.
+pub(super) fn bits_max(context: &CallContext) -> i64 {
+    8 * context.value_bytes_max.clamp(512 << 20, u32::MAX as usize) as i64
+}
 
 /// The byte and the mask of the bit that the next argument names.
-fn next_bit(arguments: &mut Arguments<'_>) -> Result<(usize, u8), Refusal> {
+fn next_bit(arguments: &mut Arguments<'_>, context: &CallContext) -> Result<(usize, u8), Refusal> {
     let offset = next_integer(arguments).map_err(|_| OFFSET)?;
-    if !(0..BITS_MAX).contains(&offset) {
+    if !(0..bits_max(context)).contains(&offset) {
         return Err(OFFSET);
     }
     Ok((offset as usize / 8, 0x80 >> (offset % 8)))
@@ -31,9 +34,10 @@ fn byte(item: Option<&Item<'_>>, at: usize) -> u8 {
 pub(super) fn get_bit(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
+    context: &CallContext,
     answer: &mut DataWriter<'_>,
 ) -> Outcome {
-    let (at, mask) = next_bit(arguments)?;
+    let (at, mask) = next_bit(arguments, context)?;
     answer.integer((byte(item, at) & mask != 0).into());
     Ok(Change::Nothing)
 }
@@ -46,7 +50,7 @@ pub(super) fn set_bit(
     new: &mut Vec<u8>,
     answer: &mut DataWriter<'_>,
 ) -> Outcome {
-    let (at, mask) = next_bit(arguments)?;
+    let (at, mask) = next_bit(arguments, context)?;
     let on = match arguments.next() {
         Some(b"0") => false,
         Some(b"1") => true,

@@ -146,14 +146,16 @@ pub fn run(
         Function::DelIfEq => strings::del_if_eq(&mut arguments, item, &mut answer),
         Function::Expire => expiry::expire(&mut arguments, item, context, &mut answer),
         Function::Persist => expiry::persist(item, &mut answer),
-        Function::GetBit => bits::get_bit(&mut arguments, item, &mut answer),
+        Function::GetBit => bits::get_bit(&mut arguments, item, context, &mut answer),
         Function::SetBit => bits::set_bit(&mut arguments, item, context, value, &mut answer),
         Function::BitCount => bits::bit_count(&mut arguments, item, &mut answer),
         Function::BitPos => bits::bit_pos(&mut arguments, item, &mut answer),
         Function::BitField => {
-            bitfield::bit_field(&arguments, item, Some(context), value, &mut answer)
+            bitfield::bit_field(&arguments, item, (context, true), value, &mut answer)
         }
-        Function::BitFieldRead => bitfield::bit_field(&arguments, item, None, value, &mut answer),
+        Function::BitFieldRead => {
+            bitfield::bit_field(&arguments, item, (context, false), value, &mut answer)
+        }
         Function::Object => strings::object(&mut arguments, item, &mut answer),
         Function::Digest => strings::digest(item, &mut answer),
         Function::StrLen => strings::length(item, &mut answer),

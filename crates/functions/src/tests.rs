@@ -52,6 +52,16 @@ fn answers(function: Function, old: Option<&str>, cases: &[(&str, &str)]) {
 }
 
 #[test]
+fn bits_beyond_512_mib_have_offsets_where_values_may_be_that_long() {
+    let call = Call::new(Function::GetBit, Arguments(b"$10\r\n4294967296\r\n"));
+    for (value_bytes_max, first) in [(512 << 20, b'-'), ((512 << 20) + 1, b':')] {
+        let mut scratch = Scratch::default();
+        run(&call, None, &CallContext { value_bytes_max, ..CONTEXT }, &mut scratch);
+        assert_eq!(scratch.answer[0], first);
+    }
+}
+
+#[test]
 fn set_keeps_its_conditions_and_returns_what_was_there() {
     let old = Some(("old", SOON));
     let kept = Some(("old".to_owned(), SOON));
