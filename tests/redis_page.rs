@@ -62,7 +62,8 @@ fn difference(command: RespCommand) -> &'static str {
              is computed at once. A collection has at most about `--max-item-size` in this form."
         }
         Restore => {
-            "Takes what this server has dumped. `IDLETIME` and `FREQ` have no effect; a string with a wrong checksum is \
+            "Takes what this server has dumped. `IDLETIME` and `FREQ` have no effect: the item begins as a new one. \
+             A string with a wrong checksum is \
              refused even if the key is taken."
         }
         Expire | PExpire | ExpireAt | PExpireAt => {
@@ -86,7 +87,7 @@ fn difference(command: RespCommand) -> &'static str {
             "Others may find some of the keys a moment longer; a transaction is entirely before it or \
              after it."
         }
-        SwapDb => "Not in a cluster.",
+        SwapDb => "Not in a cluster, as in Redis Cluster: nodes could not do it at one moment.",
         Publish | SPublish => {
             "In a cluster it counts the subscribers of this node only. Who has subscribed itself gets the message behind the answer, as since Redis 7.2."
         }
