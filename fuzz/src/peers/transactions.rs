@@ -3,7 +3,7 @@
 use ringlane_cluster::message::Entry;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::key::hash_tag;
-use ringlane_types::transaction::{Link, Role, TransactionStep};
+use ringlane_types::transaction::{Link, Role, Seen, TransactionStep};
 
 use super::*;
 
@@ -26,8 +26,9 @@ impl Core {
             let hash = KeyHash::of_key(key, &HashSecret::of_seed(SEED));
             let request =
                 Request { key: key.bytes, hash, operation: self.operation(value, choices) };
-            let role =
-                choices.pick(&[Role::Command, Role::Required, Role::Copy, Role::Condition(None)]);
+            let [missing, gone] = [Seen::Nothing, Seen::NothingSince(1)].map(Role::Condition);
+            let roles = [Role::Command, Role::Required, Role::Copy, Role::Watch, missing, gone];
+            let role = choices.pick(&roles);
             let link = Link::all().nth(usize::from(choices.byte() % 64));
             let role = link.map_or(role, Role::Link);
             TransactionStep { role, request }.write(&mut steps);
