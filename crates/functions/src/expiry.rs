@@ -7,6 +7,7 @@ use ringlane_types::time::Deadline;
 
 /// `MILLIS [NX|XX|GT|LT]...`: sets the deadline, as milliseconds since 1970, if all conditions hold: there
 /// is none yet, there is one, it becomes later, it becomes earlier. An item without one lives forever.
+#[inline(always)]
 pub(super) fn expire(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,

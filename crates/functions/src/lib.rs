@@ -84,6 +84,7 @@ pub struct Scratch {
 }
 
 /// The value that [`Change::Replace`] brings. SET stores a long one from where it has arrived.
+#[inline]
 pub fn new_value<'v>(call: &Call<'v>, scratch: &'v Scratch) -> &'v [u8] {
     match call.function {
         Function::Set => { call.arguments }.next().unwrap_or_default(),
@@ -121,6 +122,7 @@ const TOO_LONG: Refusal = "ERR string exceeds maximum allowed size (proto-max-bu
 ///
 /// # Panics
 /// For [`Function::GetDel`]: its answer is the item itself, which a shard sends from where it is.
+#[inline(always)]
 pub fn run(
     call: &Call<'_>,
     item: Option<&Item<'_>>,
@@ -189,6 +191,7 @@ fn passes(function: Function) -> usize {
 }
 
 /// The next argument as a whole number.
+#[inline(always)]
 fn next_integer<'b>(arguments: &mut impl Iterator<Item = &'b [u8]>) -> Result<i64, Refusal> {
     arguments.next().and_then(integer).ok_or(NOT_AN_INTEGER)
 }

@@ -182,6 +182,7 @@ pub(super) fn text<'s>(item: &Item<'s>) -> Option<&'s [u8]> {
 }
 
 /// `DELTA`: adds to a whole number; a missing one is 0.
+#[inline(always)]
 pub(super) fn incr_by(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
@@ -197,7 +198,9 @@ pub(super) fn incr_by(
     let number = number.checked_add(delta).ok_or("ERR increment or decrement would overflow")?;
     answer.integer(number);
     new.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
-    Ok(kept(item, context))
+    // A counter seldom gets another digit.
+    let has_same_length = item.is_some_and(|item| item.value.len() == new.len());
+    Ok(if has_same_length { Change::Overwrite { at: 0 } } else { kept(item, context) })
 }
 
 /// `DELTA`: adds to a decimal number; a missing one is 0.

@@ -327,7 +327,7 @@ fn what_is_created_without_a_ttl_gets_the_default_one_and_what_is_there_keeps_it
         frequency: None,
     };
     for (function, arguments) in [
-        (Function::IncrBy, &["1"][..]),
+        (Function::IncrBy, &["100"][..]),
         (Function::IncrByFloat, &["1"]),
         (Function::SetRange, &["3", "x"]),
         (Function::SetBit, &["9", "1"]),

@@ -5,7 +5,7 @@
 
 use super::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
 use super::store::{Content, Put};
-use super::{Entry, Shard};
+use super::{Absent, Entry, Shard};
 use ringlane_functions::{CallContext, Change, Item, new_value, range_answer_bytes, run};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, Function};
@@ -25,13 +25,38 @@ const NEW_BYTES_PER_WORK: usize = 512;
 
 impl Shard {
     /// Runs a function.
-    #[inline(never)]
+    #[inline]
     pub(super) fn call(
         &mut self,
         request: &Request<'_>,
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
+        match call.function {
+            Function::IncrBy => self.call_known::<{ Function::IncrBy as u16 }>(request, call, now),
+            Function::Expire => self.call_known::<{ Function::Expire as u16 }>(request, call, now),
+            _ => self.call_any(request, call, now),
+        }
+    }
+
+    /// Runs the function with this code, which changes a string or a deadline. Those that counters and sessions call
+    /// all day are compiled apart, without the questions that only others need.
+    #[inline(never)]
+    fn call_known<const CODE: u16>(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
+        if self.is_lasting() {
+            self.begin_change();
+        }
+        let function = const { Function::from_code(CODE).expect("the code of a function") };
+        self.call_string(request, &Call { function, ..*call }, now)
+    }
+
+    #[inline(never)]
+    fn call_any(&mut self, request: &Request<'_>, call: &Call<'_>, now: Instant) -> Response<'_> {
         if self.is_lasting() && call.function.access() != Access::Read {
             self.begin_change();
         }
@@ -75,12 +100,15 @@ impl Shard {
         if !reads && !self.make_index_room(request.hash, now) {
             return Response::OutOfMemory;
         }
-        let found = self.find_settled(request, now).ok();
+        let found = match self.find(request, now) {
+            Err(Absent::Unresolved) => self.resolve(request, now).ok(),
+            found => found.ok(),
+        };
         if let Some((_, head)) = &found
             && self.type_of(head) != ValueType::String
             && !takes_any_type(call)
         {
-            return self.refuse_type(call);
+            return self.refuse_type(&{ *call });
         }
         let value_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.slab.memory()));
         if call.function.returns_value() && value_bytes > call.allowance.0 as usize {
@@ -98,7 +126,10 @@ impl Shard {
             }
         }
         let mut scratch = std::mem::take(&mut self.scratch);
-        let item = found.map(|(_, head)| self.shown_to_function(&head, now));
+        let item = found.map(
+            #[inline(always)]
+            |(_, head)| self.shown_to_function(&head, now),
+        );
         let value_bytes_max = self.item_bytes_max as usize;
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
@@ -129,7 +160,7 @@ impl Shard {
         Response::Data(Data(answer))
     }
 
-    #[inline]
+    #[inline(always)]
     fn shown_to_function(&self, head: &Head, now: Instant) -> Item<'_> {
         Item {
             value_type: self.type_of(head),
@@ -141,6 +172,7 @@ impl Shard {
     }
 
     /// Makes a change. False without memory for it; then the item is as it was, or evicted.
+    #[inline(always)]
     fn apply(
         &mut self,
         request: &Request<'_>,
@@ -236,6 +268,7 @@ impl Shard {
 }
 
 /// Whether a function is for keys whatever their values are. SET is, unless it looks at the old one.
+#[inline(always)]
 fn takes_any_type(call: &Call<'_>) -> bool {
     match call.function {
         Function::Expire | Function::Persist | Function::Object => true,

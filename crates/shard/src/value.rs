@@ -58,7 +58,7 @@ impl Shard {
     }
 
     /// Copies `bytes` to position `at` of the value of a written item.
-    #[inline]
+    #[inline(always)]
     pub(super) fn write_value(&mut self, item: ItemRef, at: usize, bytes: &[u8]) {
         let head = Head::read(self.slab.memory(), item);
         if !head.has(item::LARGE) {

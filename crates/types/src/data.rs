@@ -141,6 +141,7 @@ impl DataWriter<'_> {
     }
 
     /// A whole number.
+    #[inline(always)]
     pub fn integer(&mut self, number: i64) {
         match number {
             // Most say yes or no.

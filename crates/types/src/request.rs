@@ -97,10 +97,11 @@ impl Operation<'_> {
         }
     }
 
-    /// Whether its answer is computed, or a copy of a value that it replaces: it cannot be sent from an item.
+    /// Whether its answer may be long, and is computed or a copy of a value that it replaces: it cannot be sent from
+    /// an item.
     #[inline]
     pub fn returns_copy(&self) -> bool {
-        matches!(self, Operation::Call(call) if call.function != Function::GetDel)
+        matches!(self, Operation::Call(call) if call.function != Function::GetDel && !call.function.is_brief())
     }
 
     /// Whether it is a command on a list, set, hash or sorted set, or may turn out to be one.

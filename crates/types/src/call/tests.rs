@@ -15,6 +15,16 @@ proptest::proptest! {
 }
 
 #[test]
+fn no_byte_but_a_digit_is_taken_for_one_at_any_place() {
+    for (at, byte) in (1..13).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+        let mut text = *b"9876543210999";
+        text[at] = byte;
+        let number = str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
+        assert_eq!(integer(&text), number, "{text:?}");
+    }
+}
+
+#[test]
 fn whole_numbers_are_written_in_one_way_only() {
     for (text, number) in [("0", 0), ("-1", -1), ("10", 10), ("-9223372036854775808", i64::MIN)] {
         assert_eq!(integer(text.as_bytes()), Some(number));

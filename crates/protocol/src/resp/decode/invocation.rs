@@ -26,6 +26,7 @@ pub(super) struct Invocation<'b, 'c> {
 
 impl<'b> Invocation<'b, '_> {
     /// The next argument, which must be there.
+    #[inline(always)]
     pub(super) fn argument(&mut self) -> Result<&'b [u8], Refusal> {
         self.arguments.next().ok_or(SYNTAX)
     }
@@ -50,6 +51,18 @@ impl<'b> Invocation<'b, '_> {
         words.iter().for_each(|word| Arguments::push(&mut rest, word));
         let used = bytes - rest.len();
         Arguments(&list[..used])
+    }
+
+    /// The same for one number, without any copy whose length is not known.
+    #[inline]
+    pub(super) fn list_of_number(&self, number: i64) -> Arguments<'b> {
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(number).as_bytes();
+        // Milliseconds since 1970, until the year 2286.
+        let Ok(time) = <[u8; 13]>::try_from(digits) else { return self.list(&[digits]) };
+        let list = self.context.scratch.alloc(*b"$13\r\n0000000000000\r\n");
+        list[5..18].copy_from_slice(&time);
+        Arguments(list)
     }
 
     pub(super) fn reply(&self) -> Reply<'b> {

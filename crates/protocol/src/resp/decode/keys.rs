@@ -13,6 +13,7 @@ use ringlane_types::time::{Deadline, Instant};
 
 impl<'b> Invocation<'b, '_> {
     /// What a command does to its only key; the arguments begin behind it.
+    #[inline]
     pub(super) fn on_key(&mut self) -> Result<Operation<'b>, Refusal> {
         use RespCommand::*;
         match self.command {
@@ -69,11 +70,16 @@ impl<'b> Invocation<'b, '_> {
     /// `EXPIRE key time [NX|XX|GT|LT]` and its like
     fn expire(&mut self, unit: Unit) -> Result<Operation<'b>, Refusal> {
         let time = self.argument()?;
-        let conditions = expire_conditions(self.arguments)?;
+        let conditions = (!self.arguments.0.is_empty())
+            .then(|| expire_conditions(self.arguments))
+            .transpose()?;
         let millis = unit.resolve(integer(time)?, self.context.now).ok_or_else(|| {
             let name = self.command.spec().command.name;
             format!("ERR invalid expire time in '{}' command", name.to_lowercase())
         })?;
+        let Some(conditions) = conditions else {
+            return Ok(Operation::Call(Call::new(Function::Expire, self.list_of_number(millis))));
+        };
         let (mut digits, mut words) = (itoa::Buffer::new(), ArrayVec::<_, 5>::new());
         words.push(digits.format(millis).as_bytes());
         words.extend(conditions.iter().map(|condition| condition.as_bytes()));

@@ -14,6 +14,7 @@ use ringlane_types::time::Deadline;
 
 impl<'b> Invocation<'b, '_> {
     /// What a command on a string does to its only key; the arguments begin behind it.
+    #[inline]
     pub(super) fn on_string(&mut self) -> Result<Operation<'b>, Refusal> {
         use RespCommand::*;
         let now = self.context.now;
@@ -52,7 +53,7 @@ impl<'b> Invocation<'b, '_> {
             DecrBy => {
                 let amount = integer(self.argument()?)?.checked_neg();
                 let amount = amount.ok_or("ERR decrement would overflow")?;
-                call(Function::IncrBy, self.list(&[itoa::Buffer::new().format(amount).as_bytes()]))
+                call(Function::IncrBy, self.list_of_number(amount))
             }
             _ => unreachable!("{name} is not for strings"),
         }
