@@ -474,11 +474,8 @@ impl Engine {
             }
         };
         if batch.len() > 1 {
-            for Asked { request, owner, .. } in batch.iter() {
-                if *owner == self.config.core {
-                    self.shard.prefetch_item(request.hash);
-                }
-            }
+            let own = batch.iter().filter(|asked| asked.owner == self.config.core);
+            self.shard.prefetch_items(own.map(|asked| asked.request.hash));
         }
         beyond
     }
@@ -543,7 +540,7 @@ impl Engine {
     #[inline]
     pub fn prefetch(&self, hashes: impl Iterator<Item = KeyHash> + Clone) {
         hashes.clone().for_each(|hash| self.shard.prefetch_bucket(hash));
-        hashes.for_each(|hash| self.shard.prefetch_item(hash));
+        self.shard.prefetch_items(hashes);
     }
 
     /// Pins the items whose values were written by reference.

@@ -111,6 +111,7 @@ impl Shard {
 
     /// Allocates chunks for an item of `shape`, evicting where needed. Writes only the pieces'
     /// marks. Returns the item and its chain record.
+    #[inline]
     pub(super) fn allocate_item(&mut self, shape: &Shape, now: Instant) -> Option<(ItemRef, u32)> {
         let class = self.slab.class_for(shape.chunk_bytes());
         if !shape.chained {
@@ -254,6 +255,7 @@ impl Shard {
         self.remove(head, reason);
     }
 
+    #[inline(always)]
     pub(super) fn account_in(&mut self, item: ItemRef, item_bytes: usize) {
         let head = Head::read(self.slab.memory(), item);
         self.flush.count_in(head.database(self.slab.memory()));
@@ -282,6 +284,7 @@ impl Shard {
         self.slab.page(self.slab.page_of(item)).held > 0 && self.pins.is_pinned(item)
     }
 
+    #[inline(always)]
     pub(super) fn hash_of(&self, head: &Head) -> KeyHash {
         head.hash(self.slab.memory(), &self.hash_secret)
     }

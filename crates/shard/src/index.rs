@@ -27,6 +27,8 @@
 use super::item::{read_u32, write_u32};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
+use wide::bytemuck::pod_read_unaligned;
+use wide::{i16x8, i32x4};
 
 mod resuming;
 mod shrinking;
@@ -47,6 +49,16 @@ pub(super) const CHAIN_BUCKETS_MAX: u32 = 8;
 /// The byte offset in memory of the entry that holds an item's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry(usize);
+
+/// What a lookup reads next.
+pub(super) enum Lead {
+    /// Nothing: the key is missing.
+    None,
+    /// The first item with a matching tag.
+    Item(ItemRef),
+    /// The next line of the chain, at this offset.
+    Overflow(usize),
+}
 
 /// The index of one shard.
 pub(super) struct Index {
@@ -160,19 +172,19 @@ impl Index {
         self.bucket_offset(self.bucket_number(hash))
     }
 
-    /// The first item with a matching tag in the first bucket of `hash`.
+    /// Where a lookup of `tag` will probably go from the line at `bucket`.
     #[inline(always)]
-    pub(super) fn candidate(&self, memory: &[u8], hash: KeyHash) -> Option<ItemRef> {
-        let bytes = bucket_bytes(memory, self.bucket(hash));
-        let mut matches = matching_tags(bytes, hash.tag());
+    pub(super) fn lead(&self, memory: &[u8], bucket: usize, tag: u16) -> Lead {
+        let bytes = bucket_bytes(memory, bucket);
+        let mut matches = matching_tags(bytes, tag);
         while matches != 0 {
             let item = read_ref(bytes, entry_of(matches));
             if item != 0 {
-                return Some(ItemRef(item));
+                return Lead::Item(ItemRef(item));
             }
             matches &= matches - 1;
         }
-        None
+        self.overflow_of(bytes).map_or(Lead::None, Lead::Overflow)
     }
 
     /// The item under `hash` accepted by `is_it`, which is called for each item with a matching
@@ -512,30 +524,21 @@ fn bucket_bytes(memory: &[u8], bucket: usize) -> &[u8; BUCKET_BYTES] {
     memory[bucket..bucket + BUCKET_BYTES].try_into().expect("a whole bucket")
 }
 
-/// One bit for each entry whose tag may be `tag`; [`entry_of`] reads it. Empty entries may match,
-/// and rarely another one: the caller compares keys anyway.
-///
-/// Compares four tags at a time in a plain word: subtracting 1 from a lane that became zero sets
-/// its top bit. Three instructions per word more than SSE2, but portable.
+/// One bit for each entry whose tag is `tag`, from the lowest. Empty entries may match.
 #[inline(always)]
-fn matching_tags(bytes: &[u8; BUCKET_BYTES], tag: u16) -> u64 {
-    const ONES: u64 = 0x0001_0001_0001_0001;
-    let wanted = ONES * tag as u64;
-    let zero_lanes = |word: u64| {
-        let differing = word ^ wanted;
-        differing.wrapping_sub(ONES) & !differing & (ONES << 15)
+fn matching_tags(bytes: &[u8; BUCKET_BYTES], tag: u16) -> u32 {
+    let wanted = i16x8::splat(tag.to_le() as i16);
+    let eight_from = |entry: usize| {
+        let tags: i16x8 = pod_read_unaligned(&bytes[2 * entry..][..16]);
+        (tags.simd_eq(wanted).to_bitmask() & 0xff) << entry
     };
-    let word = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-    // The third word holds tags 8 and 9 and item positions.
-    let last = zero_lanes(word(16)) & 0x8000_8000;
-    zero_lanes(word(0)) >> 15 | zero_lanes(word(8)) >> 14 | last >> 13
+    eight_from(0) | eight_from(ENTRIES - 8)
 }
 
-/// The entry of the lowest bit of [`matching_tags`]: bits 0 to 2 of each lane are the words.
+/// The first of some entries, a bit for each.
 #[inline(always)]
-const fn entry_of(matches: u64) -> usize {
-    let bit = matches.trailing_zeros() as usize;
-    (bit & 15) * 4 + (bit >> 4)
+const fn entry_of(matches: u32) -> usize {
+    matches.trailing_zeros() as usize
 }
 
 #[inline(always)]
@@ -544,7 +547,12 @@ fn read_ref(bytes: &[u8; BUCKET_BYTES], entry: usize) -> u32 {
 }
 
 fn first_empty(bytes: &[u8; BUCKET_BYTES]) -> Option<usize> {
-    (0..ENTRIES).find(|&entry| read_ref(bytes, entry) == 0)
+    let four_from = |entry: usize| {
+        let items: i32x4 = pod_read_unaligned(&bytes[REFS_AT + 4 * entry..][..16]);
+        items.simd_eq(i32x4::ZERO).to_bitmask() << entry
+    };
+    let empty = four_from(0) | four_from(4) | four_from(ENTRIES - 4);
+    (empty != 0).then(|| entry_of(empty))
 }
 
 fn read_tag(bytes: &[u8; BUCKET_BYTES], entry: usize) -> u16 {

@@ -132,6 +132,22 @@ pub(super) fn write_u32(memory: &mut [u8], at: usize, value: u32) {
     memory[at..at + 4].copy_from_slice(&value.to_le_bytes());
 }
 
+/// Whether two keys of one length are equal. For the usual lengths two words say so, which may overlap: a call of
+/// `memcmp` takes three times as long.
+#[inline(always)]
+fn are_same(one: &[u8], other: &[u8]) -> bool {
+    #[inline(always)]
+    fn have_same_ends<const BYTES: usize>(one: &[u8], other: &[u8]) -> bool {
+        one.first_chunk::<BYTES>() == other.first_chunk()
+            && one.last_chunk::<BYTES>() == other.last_chunk()
+    }
+    match other.len() {
+        8..=16 => have_same_ends::<8>(one, other),
+        17..=32 => have_same_ends::<16>(one, other),
+        _ => one == other,
+    }
+}
+
 /// The kind of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -172,6 +188,16 @@ pub(super) struct Head {
 }
 
 impl Head {
+    /// Stands in until one is read.
+    pub(super) const NONE: Self = Self {
+        item: ItemRef(0),
+        version: 0,
+        accessed: 0,
+        key_len: KEY_FREE,
+        marks: 0,
+        length_word: 0,
+    };
+
     /// Reads the header of the chunk at `item`.
     #[inline(always)]
     pub(super) fn read(memory: &[u8], item: ItemRef) -> Self {
@@ -219,7 +245,7 @@ impl Head {
     #[inline(always)]
     pub(super) fn has_short_key(&self, memory: &[u8], key: &[u8]) -> bool {
         let at = self.key_offset();
-        self.key_len as usize == key.len() && &memory[at..at + self.key_len as usize] == key
+        self.key_len as usize == key.len() && are_same(&memory[at..at + key.len()], key)
     }
 
     /// Length of the key.
@@ -402,6 +428,7 @@ impl Shape {
     /// Writes everything except key, value and EXTENDED block ([`write_extended`]) into the chunk at
     /// `item`. The TTL block starts unlinked with `code`.
     #[allow(clippy::too_many_arguments)]
+    #[inline(always)]
     pub(super) fn write(
         &self,
         memory: &mut [u8],

@@ -82,7 +82,6 @@ pub use tombstone::TombstonePolicy;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::prefetch::{LINE_BYTES, prefetch};
 use adaptation::Adaptation;
 use collection::Collections;
 use counters::Counters;
@@ -320,24 +319,6 @@ impl Shard {
         self.frequency_mask
     }
 
-    /// Starts loading the index bucket of `hash`.
-    #[inline]
-    pub fn prefetch_bucket(&self, hash: KeyHash) {
-        prefetch(self.slab.memory(), self.index.bucket(hash));
-    }
-
-    /// Starts loading the first two cache lines of the probable item of `hash`. Reads the bucket,
-    /// which [`Shard::prefetch_bucket`] should have loaded by now.
-    #[inline(always)]
-    pub fn prefetch_item(&self, hash: KeyHash) {
-        let memory = self.slab.memory();
-        if let Some(item) = self.index.candidate(memory, hash) {
-            let at = item::offset(item);
-            prefetch(memory, at);
-            prefetch(memory, at + LINE_BYTES);
-        }
-    }
-
     /// The counters since startup or the last reset.
     pub fn counters(&self) -> &Counters {
         &self.counters
@@ -384,11 +365,16 @@ impl Shard {
     fn find(&mut self, request: &Request<'_>, now: Instant) -> Result<(Entry, Head), Absent> {
         let memory = self.slab.memory();
         let key = request.key;
-        let mut head = Head::read(memory, ItemRef(0x2000));
-        let found = self.index.find(memory, request.hash, |item| {
-            head = Head::read(memory, item);
-            head.has_short_key(memory, key)
-        });
+        let mut head = Head::NONE;
+        let found = self.index.find(
+            memory,
+            request.hash,
+            #[inline(always)]
+            |item| {
+                head = Head::read(memory, item);
+                head.has_short_key(memory, key)
+            },
+        );
         let Some((entry, _)) = found else {
             let is_long = key.len() > MEMCACHED_KEY_BYTES_MAX;
             return Err(if is_long { Absent::Unresolved } else { Absent::Missing });

@@ -508,6 +508,7 @@ impl Shard {
 
     /// Writes header, extensions and key of an item. Returns where the key ends, and the value begins
     /// unless it is chained.
+    #[inline(always)]
     pub(super) fn write_item(
         &mut self,
         item: ItemRef,
@@ -529,7 +530,7 @@ impl Shard {
     }
 
     /// Writes header and extensions of an item.
-    #[inline]
+    #[inline(always)]
     fn write_head(
         &mut self,
         item: ItemRef,

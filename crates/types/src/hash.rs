@@ -137,7 +137,7 @@ impl KeyHash {
     ///
     /// # Panics
     /// When the key is longer.
-    #[inline]
+    #[inline(always)]
     pub fn of(key: &[u8], secret: &HashSecret) -> Self {
         let len = key.len();
         // Of keys of one length, different ones differ in some word: words may overlap.
