@@ -28,20 +28,17 @@ use ringlane_shard::Shard;
 use ringlane_types::channel::Publication;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Databases;
-use ringlane_types::request::{Consistency, Request, Response};
-use ringlane_types::time::Instant;
+use ringlane_types::request::{Consistency, Request};
 use ringlane_types::users::User;
 
 /// Requests parsed and prefetched together. Enough to hide memory latency, few enough that the
 /// prefetched lines are still in the first-level cache when they are used.
 const BATCH: usize = 24;
-/// Input bytes after which a batch ends, although it is not full: long values may evict as many
-/// small items as they have room for, which is counted after the batch.
-const BATCH_BYTES: usize = 16 << 10;
 
 mod adjusting;
 mod asked_keys;
 mod authorizing;
+mod batch;
 mod census;
 mod channels;
 pub mod cluster;
@@ -80,7 +77,7 @@ pub use loading::Service;
 pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 pub use output::BoundedOutput;
 pub use perform::Outcome;
-use perform::{CLUSTERED, STANDALONE};
+use perform::STANDALONE;
 pub use prefixes::{
     PREFIX_DELIMITER, PREFIX_WINDOWS, PREFIXES_MAX, PrefixCounters, PrefixCounts, PrefixReads,
 };
@@ -436,102 +433,6 @@ impl Engine {
                     timing::tell_call(command, request.key, &session.pipeline, outbox);
                 }
             }
-        }
-    }
-
-    /// Parses at most `room` requests into `batch` until it is full or a step is not a request;
-    /// that step is returned unconsumed. Prefetches the data of the batch.
-    #[inline]
-    fn parse<'b>(
-        &mut self,
-        session: &mut Session,
-        input: &'b [u8],
-        at: &mut usize,
-        room: usize,
-        context: &Context<'b>,
-        batch: &mut Batch<'b>,
-    ) -> Option<Step<'b>> {
-        let end = input.len().min(*at + BATCH_BYTES);
-        let beyond = loop {
-            match session.decoder.next(&input[*at..], context) {
-                Step::Request { consumed, request, reply, skip } => {
-                    *at += consumed;
-                    if skip > 0 {
-                        *at += session.drop_body(skip, input.len() - *at);
-                    }
-                    let owner = self.usual_owner(&request);
-                    if owner == self.config.core {
-                        self.shard.prefetch_bucket(request.hash);
-                    }
-                    batch.push(Asked { request, reply, owner });
-                    // Looked at where it is: a copy would cost each request fifty instructions.
-                    let takes_long = batch.last().is_some_and(Asked::may_take_long);
-                    if batch.is_full() || batch.len() == room || *at >= end || takes_long {
-                        break None;
-                    }
-                }
-                step => break Some(step),
-            }
-        };
-        if batch.len() > 1 {
-            let own = batch.iter().filter(|asked| asked.owner == self.config.core);
-            self.shard.prefetch_items(own.map(|asked| asked.request.hash));
-        }
-        beyond
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn execute_clustered(
-        &mut self,
-        batch: &mut Batch<'_>,
-        session: &mut Session,
-        now: Instant,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        self.note_writes(session, batch);
-        self.execute::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
-    }
-
-    /// Answers the batch's requests in order, or forwards them.
-    #[inline]
-    fn execute<const IS_CLUSTERED: bool>(
-        &mut self,
-        batch: &mut Batch<'_>,
-        pipeline: &mut Pipeline,
-        now: Instant,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };
-        let mut points = points.iter();
-        let is_finished = self.finishing.is_idle();
-        self.traffic.taken += batch.len() as u64;
-        for asked in batch {
-            let Asked { request, reply, owner } = &*asked;
-            let is_own = *owner == self.config.core;
-            let point = if IS_CLUSTERED && is_own { points.next() } else { None };
-            let is_here = is_own && point.is_none_or(|point| self.is_sole_replica(point));
-            self.traffic.forwarded += u64::from(!is_own);
-            if is_here
-                && pipeline.is_empty()
-                && self.shard.may_pin()
-                && !reply.form.is_part()
-                // Long ones are copied only when there is room for them, as those of other cores.
-                && !(request.operation.returns_copy() || reply.form.copies_value())
-            {
-                let answer = |response: &Response<'_>, commands: &mut CommandStats| {
-                    if !matches!(response, Response::Hit(_)) {
-                        commands.end_with(&reply.form, response);
-                    }
-                    commands.call_and_encode(reply, response, now, out);
-                };
-                self.perform_here::<IS_CLUSTERED>(request, now, is_finished, answer);
-                self.pin_written(out);
-                continue;
-            }
-            self.perform_in_order(asked, (is_here, point), pipeline, now, out, outbox);
         }
     }
 

@@ -1,0 +1,113 @@
+//! A batch of requests: parsed while their memory is prefetched, then executed in order.
+
+use arrayvec::ArrayVec;
+
+use crate::perform::CLUSTERED;
+use crate::{Asked, Batch, BoundedOutput, Engine, Outbox, Session};
+use ringlane_protocol::command_stats::CommandStats;
+use ringlane_protocol::pipeline::Pipeline;
+use ringlane_protocol::{Context, Step};
+use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
+
+/// Input bytes after which a batch ends, although it is not full: long values may evict as many
+/// small items as they have room for, which is counted after the batch.
+const BATCH_BYTES: usize = 16 << 10;
+
+impl Engine {
+    /// Parses at most `room` requests into `batch` until it is full or a step is not a request;
+    /// that step is returned unconsumed. Prefetches the data of the batch.
+    #[inline]
+    pub(super) fn parse<'b>(
+        &mut self,
+        session: &mut Session,
+        input: &'b [u8],
+        at: &mut usize,
+        room: usize,
+        context: &Context<'b>,
+        batch: &mut Batch<'b>,
+    ) -> Option<Step<'b>> {
+        let end = input.len().min(*at + BATCH_BYTES);
+        let beyond = loop {
+            match session.decoder.next(&input[*at..], context) {
+                Step::Request { consumed, request, reply, skip } => {
+                    *at += consumed;
+                    if skip > 0 {
+                        *at += session.drop_body(skip, input.len() - *at);
+                    }
+                    let owner = self.usual_owner(&request);
+                    if owner == self.config.core {
+                        self.shard.prefetch_bucket(request.hash);
+                    }
+                    batch.push(Asked { request, reply, owner });
+                    // Looked at where it is: a copy would cost each request fifty instructions.
+                    let takes_long = batch.last().is_some_and(Asked::may_take_long);
+                    if batch.is_full() || batch.len() == room || *at >= end || takes_long {
+                        break None;
+                    }
+                }
+                step => break Some(step),
+            }
+        };
+        if batch.len() > 1 {
+            let own = batch.iter().filter(|asked| asked.owner == self.config.core);
+            self.shard.prefetch_items(own.map(|asked| asked.request.hash));
+        }
+        beyond
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(super) fn execute_clustered(
+        &mut self,
+        batch: &mut Batch<'_>,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        self.note_writes(session, batch);
+        self.execute::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
+    }
+
+    /// Answers the batch's requests in order, or forwards them.
+    #[inline]
+    pub(super) fn execute<const IS_CLUSTERED: bool>(
+        &mut self,
+        batch: &mut Batch<'_>,
+        pipeline: &mut Pipeline,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };
+        let mut points = points.iter();
+        let is_finished = self.finishing.is_idle();
+        self.traffic.taken += batch.len() as u64;
+        for asked in batch {
+            let Asked { request, reply, owner } = &*asked;
+            let is_own = *owner == self.config.core;
+            let point = if IS_CLUSTERED && is_own { points.next() } else { None };
+            let is_here = is_own && point.is_none_or(|point| self.is_sole_replica(point));
+            self.traffic.forwarded += u64::from(!is_own);
+            if is_here
+                && pipeline.is_empty()
+                && self.shard.may_pin()
+                && !reply.form.is_part()
+                // Long ones are copied only when there is room for them, as those of other cores.
+                && !(request.operation.returns_copy() || reply.form.copies_value())
+            {
+                let answer = |response: &Response<'_>, commands: &mut CommandStats| {
+                    if !matches!(response, Response::Hit(_)) {
+                        commands.end_with(&reply.form, response);
+                    }
+                    commands.call_and_encode(reply, response, now, out);
+                };
+                self.perform_here::<IS_CLUSTERED>(request, now, is_finished, answer);
+                self.pin_written(out);
+                continue;
+            }
+            self.perform_in_order(asked, (is_here, point), pipeline, now, out, outbox);
+        }
+    }
+}

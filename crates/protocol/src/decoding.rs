@@ -1,0 +1,88 @@
+//! What is asked of the decoder of a connection, whichever protocol it speaks.
+
+use crate::{Context, Decoder, Protocols, Step, login, memcached_binary};
+use ringlane_types::key::Database;
+
+impl Decoder {
+    /// Takes the next step from `input`, which begins where the last step's `consumed` (and
+    /// `skip`, or data block and trailer) ended.
+    #[inline]
+    pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        loop {
+            match self {
+                Decoder::Text(decoder) => return decoder.next(input, context),
+                // A step that is passed on as it is need not be moved.
+                Decoder::Compact(decoder) => match decoder.database() {
+                    Database::FIRST => return decoder.next(input, context),
+                    database => return decoder.next(input, context).in_database(database),
+                },
+                Decoder::MemcachedBinary(decoder) => return decoder.next(input, context),
+                Decoder::Resp(decoder) => match decoder.database() {
+                    Database::FIRST => return decoder.next(input, context),
+                    database => return decoder.next(input, context).in_database(database),
+                },
+                Decoder::Http(decoder) => return decoder.next(input, context),
+                Decoder::Undecided | Decoder::Login(_) | Decoder::Known(_) => {
+                    if let Some(step) = self.begin(input, context) {
+                        return step;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Takes the next step of a connection that has not begun, or not logged in. `None` if the decoder has
+    /// been replaced by that of the client's protocol.
+    #[cold]
+    #[inline(never)]
+    fn begin<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
+        let Some(&first) = input.first() else { return Some(Step::Incomplete) };
+        *self = match (&mut *self, first) {
+            (Decoder::Login(decoder), _) if !(decoder.is_undecided() && first == b'*') => {
+                return Some(decoder.next(input, context));
+            }
+            (Decoder::Login(_), _) => login::resp_decoder(),
+            (Decoder::Known(user), b'*') => Decoder::of_user(Protocols::Redis, user.clone()),
+            (_, memcached_binary::REQUEST_MAGIC) => Decoder::MemcachedBinary(Default::default()),
+            (_, b'*') => Decoder::Resp(Default::default()),
+            (_, 0x82..) => Decoder::Compact(Default::default()),
+            (_, _) => Decoder::Text(Default::default()),
+        };
+        None
+    }
+
+    /// Undoes the last step, of which nothing was consumed: the next one is the same.
+    #[inline]
+    pub fn take_back(&mut self) {
+        match self {
+            Decoder::Resp(decoder) => decoder.take_back(),
+            Decoder::Http(decoder) => decoder.take_back(),
+            _ => {}
+        }
+    }
+
+    /// Whether the connection is to be closed although nothing more arrives.
+    #[inline]
+    pub fn has_ended(&self) -> bool {
+        matches!(self, Decoder::Http(decoder) if decoder.has_ended())
+    }
+
+    /// The database of the connection's requests.
+    pub fn database(&self) -> Database {
+        match self {
+            Decoder::Compact(decoder) => decoder.database(),
+            Decoder::Resp(decoder) => decoder.database(),
+            _ => Database::FIRST,
+        }
+    }
+
+    /// Whether the bytes after a streamed data block are the trailer required by the protocol.
+    pub fn trailer_is_valid(&self, trailer: &[u8]) -> bool {
+        match self {
+            Decoder::Text(_) => trailer == b"\r\n",
+            // Redis looks at none either.
+            Decoder::Resp(_) => true,
+            _ => trailer.is_empty(),
+        }
+    }
+}
