@@ -3,11 +3,11 @@
 use arrayvec::ArrayVec;
 
 use crate::perform::CLUSTERED;
-use crate::{Asked, Batch, BoundedOutput, Engine, Outbox, Session};
+use crate::{Asked, BATCH, Batch, BoundedOutput, Engine, Outbox, Session};
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_protocol::pipeline::Pipeline;
-use ringlane_protocol::{Context, Step};
-use ringlane_types::request::Response;
+use ringlane_protocol::{Context, Reply, Step};
+use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
 /// Input bytes after which a batch ends, although it is not full: long values may evict as many
@@ -27,26 +27,39 @@ impl Engine {
         context: &Context<'b>,
         batch: &mut Batch<'b>,
     ) -> Option<Step<'b>> {
+        debug_assert!((1..=BATCH).contains(&room));
         let end = input.len().min(*at + BATCH_BYTES);
         let beyond = loop {
-            match session.decoder.next(&input[*at..], context) {
-                Step::Request { consumed, request, reply, skip } => {
-                    *at += consumed;
-                    if skip > 0 {
-                        *at += session.drop_body(skip, input.len() - *at);
+            let rest = &input[*at..];
+            let plain = session.decoder.next_plain(
+                rest,
+                context,
+                #[inline(always)]
+                |consumed, request, reply| {
+                    self.add_to_batch(batch, request, reply);
+                    consumed
+                },
+            );
+            if let Some(consumed) = plain {
+                *at += consumed;
+            } else {
+                match session.decoder.next_other(rest, context) {
+                    Step::Request { consumed, request, reply, skip } => {
+                        *at += consumed;
+                        if skip > 0 {
+                            *at += session.drop_body(skip, input.len() - *at);
+                        }
+                        self.add_to_batch(batch, request, reply);
                     }
-                    let owner = self.usual_owner(&request);
-                    if owner == self.config.core {
-                        self.shard.prefetch_bucket(request.hash);
-                    }
-                    batch.push(Asked { request, reply, owner });
-                    // Looked at where it is: a copy would cost each request fifty instructions.
-                    let takes_long = batch.last().is_some_and(Asked::may_take_long);
-                    if batch.is_full() || batch.len() == room || *at >= end || takes_long {
-                        break None;
-                    }
+                    step => break Some(step),
                 }
-                step => break Some(step),
+                // Looked at where it is: a copy would cost each request fifty instructions.
+                if batch.last().is_some_and(Asked::may_take_long) {
+                    break None;
+                }
+            }
+            if batch.len() == room || *at >= end {
+                break None;
             }
         };
         if batch.len() > 1 {
@@ -54,6 +67,15 @@ impl Engine {
             self.shard.prefetch_items(own.map(|asked| asked.request.hash));
         }
         beyond
+    }
+
+    #[inline(always)]
+    fn add_to_batch<'b>(&self, batch: &mut Batch<'b>, request: Request<'b>, reply: Reply<'b>) {
+        let owner = self.usual_owner(&request);
+        if owner == self.config.core {
+            self.shard.prefetch_bucket(request.hash);
+        }
+        batch.push(Asked { request, reply, owner });
     }
 
     #[cold]

@@ -1,16 +1,57 @@
 //! What is asked of the decoder of a connection, whichever protocol it speaks.
 
-use crate::{Context, Decoder, Protocols, Step, login, memcached_binary};
+use crate::{Context, Decoder, Protocols, Step, TakeRequest, login, memcached_binary};
 use ringlane_types::key::Database;
+use ringlane_types::request::Request;
 
 impl Decoder {
     /// Takes the next step from `input`, which begins where the last step's `consumed` (and
     /// `skip`, or data block and trailer) ended.
     #[inline]
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        self.next_plain(input, context, Step::request)
+            .unwrap_or_else(|| self.next_other(input, context))
+    }
+
+    /// Hands the next request to `take` if it is one of the most common reads and stores. `None` means undetermined:
+    /// nothing has changed, and [`Decoder::next_other`] has the step.
+    ///
+    /// So the request is put together where it stays. A [`Step`] is written in small pieces and moved in large ones,
+    /// for which the processor has to wait.
+    #[inline(always)]
+    pub fn next_plain<'b, T>(
+        &mut self,
+        input: &'b [u8],
+        context: &Context<'b>,
+        take: impl TakeRequest<'b, T>,
+    ) -> Option<T> {
+        match self {
+            Decoder::Text(decoder) => decoder.next_plain(input, context, take),
+            Decoder::Resp(decoder) => {
+                let database = decoder.database();
+                decoder.next_plain(
+                    input,
+                    context,
+                    #[inline(always)]
+                    |consumed, request: Request<'b>, reply| {
+                        take(
+                            consumed,
+                            Request { hash: request.hash.in_database(database), ..request },
+                            reply,
+                        )
+                    },
+                )
+            }
+            _ => None,
+        }
+    }
+
+    /// The next step, without a try of [`Decoder::next_plain`].
+    #[inline]
+    pub fn next_other<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         loop {
             match self {
-                Decoder::Text(decoder) => return decoder.next(input, context),
+                Decoder::Text(decoder) => return decoder.next_other(input, context),
                 // A step that is passed on as it is need not be moved.
                 Decoder::Compact(decoder) => match decoder.database() {
                     Database::FIRST => return decoder.next(input, context),
@@ -18,8 +59,8 @@ impl Decoder {
                 },
                 Decoder::MemcachedBinary(decoder) => return decoder.next(input, context),
                 Decoder::Resp(decoder) => match decoder.database() {
-                    Database::FIRST => return decoder.next(input, context),
-                    database => return decoder.next(input, context).in_database(database),
+                    Database::FIRST => return decoder.next_other(input, context),
+                    database => return decoder.next_other(input, context).in_database(database),
                 },
                 Decoder::Http(decoder) => return decoder.next(input, context),
                 Decoder::Undecided | Decoder::Login(_) | Decoder::Known(_) => {

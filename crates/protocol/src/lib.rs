@@ -161,7 +161,18 @@ pub enum Step<'b> {
     Close,
 }
 
-impl Step<'_> {
+/// Gets a request, with the bytes that it has consumed and how to answer it.
+pub trait TakeRequest<'b, T>: FnOnce(usize, Request<'b>, Reply<'b>) -> T {}
+
+impl<'b, T, F: FnOnce(usize, Request<'b>, Reply<'b>) -> T> TakeRequest<'b, T> for F {}
+
+impl<'b> Step<'b> {
+    /// A request of which nothing is to be skipped.
+    #[inline(always)]
+    pub(crate) fn request(consumed: usize, request: Request<'b>, reply: Reply<'b>) -> Self {
+        Step::Request { consumed, request, reply, skip: 0 }
+    }
+
     /// The same step of a client that wants no answer.
     #[must_use]
     pub fn unanswered(mut self) -> Self {

@@ -18,6 +18,8 @@
 //! | without keys | `node` |
 //! | on a key whatever its type is | `keys` |
 //! | on a string | `strings` |
+//!
+//! The most common ones are recognised before all that: `short_ways`.
 
 use std::sync::Arc;
 
@@ -28,7 +30,7 @@ use ringlane_types::call::{Arguments, Call, bulk_length};
 use ringlane_types::command::{Access, Categories};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, KEY_BYTES_MAX};
-use ringlane_types::request::{Body, Get, Operation, Request, Store};
+use ringlane_types::request::{Body, Operation, Request, Store};
 use ringlane_types::users::User;
 
 mod acl;
@@ -46,6 +48,7 @@ mod node;
 mod program;
 mod scripts;
 mod several_keys;
+mod short_ways;
 mod spoken;
 mod strings;
 mod tracking;
@@ -254,43 +257,11 @@ impl RespDecoder {
     /// Takes the next step from `input`.
     #[inline]
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
-        if self.mode <= Mode::Pushes
-            && self.keys.is_none()
-            && !self.facts.has(Facts::HABITS | Facts::PAUSES)
-            && let Some(step) = self.plain(input, context)
-        {
-            return step;
-        }
-        self.next_slow(input, context)
+        self.next_plain(input, context, Step::request)
+            .unwrap_or_else(|| self.next_other(input, context))
     }
 
-    /// A whole `GET key` or `SET key value`, by far the most common ones. `None` means undetermined.
-    #[inline]
-    fn plain<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
-        let (head, rest) = input.split_first_chunk::<13>()?;
-        let name = [head[8] & 0xdf, head[9] & 0xdf, head[10] & 0xdf];
-        let is_get = name == *b"GET" && head.starts_with(b"*2\r\n$3\r\n");
-        let is_set = name == *b"SET" && head.starts_with(b"*3\r\n$3\r\n");
-        if !is_get && !is_set {
-            return None;
-        }
-        let mut words = Arguments(rest);
-        let key = words.next().filter(|key| is_key(key))?;
-        let (command, operation) = if is_get {
-            (RespCommand::Get, Operation::Get(Get::default()))
-        } else {
-            let value = words.next()?;
-            if !context.limits.value_fits(value.len()) {
-                return None;
-            }
-            (RespCommand::Set, Operation::Store(stored(value)))
-        };
-        self.arrival = Arrival::default();
-        self.command = Some(command);
-        let consumed = input.len() - words.0.len();
-        Some(request(key, operation, RespForm::new(command, self.is_version3()), consumed, context))
-    }
-
+    /// The way that any input can take.
     #[inline(never)]
     fn next_slow<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if let Some(about) = &mut self.about {
@@ -548,7 +519,7 @@ fn stored(value: &[u8]) -> Store<'_> {
     Store { refusal_removes: false, ..Store::set(value) }
 }
 
-#[inline]
+#[inline(always)]
 fn request<'b>(
     key: &'b [u8],
     operation: Operation<'b>,
@@ -556,10 +527,6 @@ fn request<'b>(
     consumed: usize,
     context: &Context<'b>,
 ) -> Step<'b> {
-    Step::Request {
-        consumed,
-        request: Request { key, hash: KeyHash::of(key, context.hash_secret), operation },
-        reply: Reply { form: ReplyForm::Resp(form), key: &[], tail: &[] },
-        skip: 0,
-    }
+    let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
+    Step::request(consumed, request, Reply::plain(ReplyForm::Resp(form)))
 }

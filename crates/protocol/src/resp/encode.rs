@@ -53,17 +53,27 @@ fn returns_value(command: RespCommand) -> bool {
     matches!(command, Get | MGet | GetDel | GetEx)
 }
 
-#[inline]
+#[inline(always)]
 fn bulk(hit: &Hit<'_>, out: &mut impl Output) {
     number(b"$", hit.value_bytes.into(), out);
     out.value(&hit.value, hit.item);
     out.bytes(b"\r\n");
 }
 
-#[inline]
-pub(super) fn number(kind: &[u8], number: i64, out: &mut impl Output) {
+/// Writes a line with a number. Those of one or two digits have a length that is known, and so need no call.
+#[inline(always)]
+pub(super) fn number(&[kind]: &[u8; 1], number: i64, out: &mut impl Output) {
+    match u8::try_from(number) {
+        Ok(ones @ ..10) => out.bytes(&[kind, b'0' + ones, b'\r', b'\n']),
+        Ok(both @ ..100) => out.bytes(&[kind, b'0' + both / 10, b'0' + both % 10, b'\r', b'\n']),
+        _ => long_number(kind, number, out),
+    }
+}
+
+#[inline(never)]
+fn long_number(kind: u8, number: i64, out: &mut impl Output) {
     let mut line = LineBuffer::<24>::new();
-    line.push(kind);
+    line.push(&[kind]);
     line.number(number);
     line.push(b"\r\n");
     out.bytes(line.as_bytes());
@@ -197,13 +207,23 @@ pub fn popped(key: &[u8], data: Data<'_>) -> Option<Vec<u8>> {
 }
 
 /// Writes an answer of any type.
+#[inline]
 pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
     let is_same_in_both = matches!(data.0, [b':' | b'$' | b'+' | b'-', ..]);
     debug_assert!(!is_same_in_both || data.count() <= 1, "an answer is one item");
     if form.version3 || is_same_in_both {
-        return out.bytes(data.0);
+        match <&[u8; 4]>::try_from(data.0) {
+            // Most say yes or no, and a copy of a known length needs no call.
+            Ok(digit) => out.bytes(digit),
+            Err(_) => out.bytes(data.0),
+        }
+    } else {
+        encode_in_version2(form, *data, out);
     }
-    let mut rest = *data;
+}
+
+#[inline(never)]
+fn encode_in_version2(form: RespForm, mut rest: Data<'_>, out: &mut impl Output) {
     if matches!(form.command, RespCommand::XRead | RespCommand::XReadGroup)
         && let Some(DataItem::Map(streams)) = { rest }.next()
     {

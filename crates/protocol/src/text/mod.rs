@@ -12,7 +12,7 @@
 
 use std::mem;
 
-use super::{Answer, Context, MemcachedCommand, Reply, ReplyForm, Step};
+use super::{Answer, Context, MemcachedCommand, Reply, ReplyForm, Step, TakeRequest};
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::Get;
 
@@ -76,6 +76,18 @@ impl TextDecoder {
     /// bytes followed by more.
     #[inline]
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        self.next_plain(input, context, Step::request)
+            .unwrap_or_else(|| self.next_other(input, context))
+    }
+
+    /// See [`Decoder::next_plain`](crate::Decoder::next_plain).
+    #[inline(always)]
+    pub(crate) fn next_plain<'b, T>(
+        &mut self,
+        input: &'b [u8],
+        context: &Context<'b>,
+        take: impl TakeRequest<'b, T>,
+    ) -> Option<T> {
         if self.multiget.is_none()
             && let Some((name, rest)) = input.split_first_chunk::<4>()
         {
@@ -86,21 +98,21 @@ impl TextDecoder {
                 self.scanned = 0;
                 let command = if cas { MemcachedCommand::Gets } else { MemcachedCommand::Get };
                 let form = TextForm::retrieval(command, true);
-                return retrieval::get(key, Get::default(), form, consumed, context);
+                return Some(retrieval::get(key, Get::default(), form, consumed, context, take));
             }
             if name == b"set "
                 && let Some(set) = storage::plain_set(input, context)
             {
                 self.scanned = 0;
-                return storage::set(set, context);
+                return Some(storage::set(set, context, take));
             }
         }
-        self.next_slow(input, context)
+        None
     }
 
     /// Handles all but the plainest lines.
     #[inline(never)]
-    fn next_slow<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+    pub(crate) fn next_other<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if let Some(multiget) = &mut self.multiget {
             let step = multiget.next_key(input, 0, context);
             if multiget.is_finished() {

@@ -3,7 +3,7 @@
 use super::line::{Line, Tokens, first_low, leading_spaces, token_end};
 use super::{TextError, TextForm, checked_key};
 use crate::numbers::strict_i32;
-use crate::{Context, MemcachedCommand, Reply, ReplyForm, Step};
+use crate::{Context, MemcachedCommand, Reply, ReplyForm, Step, TakeRequest};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Get, Operation, Purpose, Request};
@@ -26,25 +26,19 @@ pub(super) fn sole_key(input: &[u8], key_at: usize) -> Option<(&[u8], usize)> {
     is_key.then(|| (&rest[..end], key_at + end + ending_bytes))
 }
 
-/// The step for one key.
+/// The request for one key.
 #[inline(always)]
-pub(super) fn get<'b>(
+pub(super) fn get<'b, T>(
     key: &'b [u8],
     get: Get,
     form: TextForm,
     consumed: usize,
     context: &Context<'b>,
-) -> Step<'b> {
-    Step::Request {
-        consumed,
-        request: Request {
-            key,
-            hash: KeyHash::of(key, context.hash_secret),
-            operation: Operation::Get(get),
-        },
-        reply: Reply::plain(ReplyForm::Text(form)),
-        skip: 0,
-    }
+    take: impl TakeRequest<'b, T>,
+) -> T {
+    let hash = KeyHash::of(key, context.hash_secret);
+    let request = Request { key, hash, operation: Operation::Get(get) };
+    take(consumed, request, Reply::plain(ReplyForm::Text(form)))
 }
 
 /// The remaining keys of one line, which has been validated as a whole.
@@ -126,6 +120,7 @@ impl Multiget {
             TextForm::retrieval(self.command, last),
             from + next + ending_bytes,
             context,
+            Step::request,
         )
     }
 

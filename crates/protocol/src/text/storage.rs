@@ -7,7 +7,7 @@
 use super::line::{Line, Tokens, first_low};
 use super::{TextError, TextForm, bad_data_chunk, checked_key, refuse};
 use crate::numbers::{lenient_exptime, lenient_flags, strict_i32, strict_u64};
-use crate::{Answer, Context, MemcachedCommand, Reply, ReplyForm, Step};
+use crate::{Answer, Context, MemcachedCommand, Reply, ReplyForm, Step, TakeRequest};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Body, Operation, Request, Store, StoreMode};
@@ -59,9 +59,13 @@ pub(crate) fn plain_set<'b>(input: &'b [u8], context: &Context<'b>) -> Option<Pl
     })
 }
 
-/// The step for a plain `set`.
+/// The request of a plain `set`.
 #[inline(always)]
-pub(crate) fn set<'b>(set: PlainSet<'b>, context: &Context<'b>) -> Step<'b> {
+pub(crate) fn set<'b, T>(
+    set: PlainSet<'b>,
+    context: &Context<'b>,
+    take: impl TakeRequest<'b, T>,
+) -> T {
     let store = Store {
         flags: set.flags,
         deadline: Deadline::from_exptime(set.exptime.into(), context.now),
@@ -69,12 +73,8 @@ pub(crate) fn set<'b>(set: PlainSet<'b>, context: &Context<'b>) -> Step<'b> {
     };
     let hash = KeyHash::of(set.key, context.hash_secret);
     let form = ReplyForm::Text(TextForm::line(MemcachedCommand::Set, false));
-    Step::Request {
-        consumed: set.consumed,
-        request: Request { key: set.key, hash, operation: Operation::Store(store) },
-        reply: Reply::plain(form),
-        skip: 0,
-    }
+    let request = Request { key: set.key, hash, operation: Operation::Store(store) };
+    take(set.consumed, request, Reply::plain(form))
 }
 
 /// A number of one to nine digits that begins at `at` and is followed by `end`; `at` moves past it.

@@ -41,6 +41,7 @@ pub(super) struct Words {
 
 impl Words {
     /// Adds the next one.
+    #[inline]
     pub(super) fn add(&mut self, bytes: usize) {
         if self.count > 0 && !(1..=KEY_BYTES_MAX).contains(&bytes) {
             self.unfit |= 1 << (self.count % 2);
@@ -87,6 +88,15 @@ impl Arrival {
         };
         let mut words =
             Words { count: count - left, unfit: (self.words_left >> UNFIT_SHIFT) as u8 };
+        // Words that have arrived and are in order, without noting how far each one is.
+        while left > 0
+            && let Some((bytes, line)) = input.get(at..).and_then(bulk_length)
+            && at + line + bytes + 2 <= input.len().min(bytes_max)
+        {
+            words.add(bytes);
+            at += line + bytes + 2;
+            left -= 1;
+        }
         while left > 0 {
             let unfit = u32::from(words.unfit) << UNFIT_SHIFT;
             *self = Self { scanned: at as u32, words_left: left as u32 | unfit };
@@ -141,7 +151,7 @@ pub(super) fn word_count(input: &[u8], most: usize) -> Result<Option<(usize, usi
 /// The length of the word that `input` begins with, and that of the line which announces it. `None` if the
 /// line has not wholly arrived. What [`Arguments`](ringlane_types::call::Arguments) cannot read is refused
 /// here: they find the words again.
-#[inline]
+#[inline(always)]
 pub(super) fn word_length(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
     const INVALID: Refusal = Refusal::Borrowed("ERR Protocol error: invalid bulk length");
     match bulk_length(input) {

@@ -28,7 +28,35 @@ impl KeysLeft {
     }
 }
 
+impl RespDecoder {
+    /// The next key of an MGET that is an array and has begun, with its form and the bytes that it takes.
+    #[inline(always)]
+    pub(super) fn further_read<'b>(
+        &mut self,
+        input: &'b [u8],
+    ) -> Option<(&'b [u8], RespForm, usize)> {
+        let keys =
+            self.keys.filter(|keys| { keys.command } == RespCommand::MGet && !keys.on_line)?;
+        let mut words = Arguments(input);
+        let key = words.next()?;
+        let is_last = keys.left == 1;
+        self.keys = (!is_last).then_some(KeysLeft { left: keys.left - 1, ..keys });
+        let form = RespForm::new(RespCommand::MGet, self.is_version3()).among_keys(false, is_last);
+        Some((key, form, input.len() - words.0.len()))
+    }
+}
+
 impl RespCommand {
+    /// What EXISTS, TOUCH, DEL or UNLINK does to each of its keys.
+    #[inline]
+    pub(super) fn on_each_key(self) -> Operation<'static> {
+        match self {
+            Self::Exists => Operation::Get(Get::INSPECT),
+            Self::Touch => Operation::Get(Get { no_use: false, ..Get::INSPECT }),
+            _ => Operation::Delete(Delete::default()),
+        }
+    }
+
     /// Whether its keys are worked on together, by a program.
     fn has_collections(self) -> bool {
         self == Self::PfCount || self.program(Arguments(b"")).is_some()
@@ -106,9 +134,7 @@ impl RespDecoder {
             RespCommand::MSet => {
                 Operation::Store(Store { value: Body::Refused(value.len() as u64), ..stored(b"") })
             }
-            RespCommand::Exists => Operation::Get(Get::INSPECT),
-            RespCommand::Touch => Operation::Get(Get { no_use: false, ..Get::INSPECT }),
-            _ => Operation::Delete(Delete::default()),
+            _ => command.on_each_key(),
         };
         let list = if command == RespCommand::MGet && left == count { count } else { 0 };
         let form = RespForm { list, ..RespForm::new(command, self.is_version3()) };
