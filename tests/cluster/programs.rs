@@ -16,6 +16,16 @@ fn add(client: &mut Client, command: &str, numbers: std::ops::Range<usize>) {
 }
 
 #[test]
+fn on_keys_of_several_tags_one_replica_answers_a_client_that_says_readonly() {
+    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut client = cluster.nodes[0].client();
+    assert_eq!(say(&mut client, &["SADD a 1 2", "SADD b 2 3", "WAIT 2 0"]), [":2"]);
+    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    assert!(ask(&mut client, "SINTERCARD 2 a b")[0].starts_with('-'));
+    wait_for("its own copies", || say(&mut client, &["READONLY", "SINTERCARD 2 a b"]) == [":1"]);
+}
+
+#[test]
 fn on_keys_of_one_tag_they_are_replicated_and_lose_nothing() {
     let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
     let mut clients: Vec<_> = cluster.up().map(|node| node.client()).collect();

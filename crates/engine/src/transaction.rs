@@ -37,7 +37,7 @@ use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Database;
-use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::request::{Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
 
@@ -92,6 +92,8 @@ pub struct Transaction {
     /// It is a single request of a pipeline.
     is_lone: bool,
     in_cluster: lone_in_cluster::LoneInCluster,
+    /// That of its reads, if it fans out.
+    consistency: Consistency,
     /// It is an attempt of the wait with this number.
     wait: Option<u64>,
     /// The answer of that may come in parts.
@@ -250,6 +252,7 @@ impl Transaction {
             is_inspection,
             is_lone: false,
             in_cluster: Default::default(),
+            consistency: Consistency::Configured,
             wait: None,
             takes_parts: false,
             is_open: false,

@@ -257,6 +257,8 @@ impl Engine {
             TransactionCommand::Program(call) => {
                 self.plan_call(&mut transaction, call, database);
                 transaction.leave_program_alone();
+                transaction.consistency =
+                    ReplyForm::Resp(form).consistency(transaction.consistency);
                 (Purpose::Program, call.arguments.0.to_vec(), 0, Vec::new())
             }
             TransactionCommand::Script(..) => unreachable!("it may begin at once"),

@@ -1,6 +1,6 @@
 //! A program of a cluster that only reads, on keys of several hash tags, or more than a coordinator can in one turn.
 //!
-//! It stays on the node of its client, and each of its requests is an ordinary read of a quorum, asked by the core
+//! It stays on the node of its client, and each of its requests is an ordinary read, asked by the core
 //! of that key. Nothing is locked: like MGET, it may see one key before a change and another one after it.
 
 use super::{Phase, Transaction, Verdict};
@@ -11,7 +11,7 @@ use ringlane_types::codec;
 use ringlane_types::data::Data;
 use ringlane_types::key::Database;
 use ringlane_types::program::ProgramCall;
-use ringlane_types::request::{Allowance, Consistency, Response};
+use ringlane_types::request::{Allowance, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::TOO_LARGE;
 
@@ -44,7 +44,7 @@ impl Engine {
             return None;
         }
         let mut transaction = Box::new(Transaction::new(refused.client, false));
-        transaction.room_max = refused.room_max;
+        (transaction.room_max, transaction.consistency) = (refused.room_max, refused.consistency);
         self.plan_travelling(&mut transaction, call, database);
         transaction.leave_program_alone();
         Some(transaction)
@@ -62,6 +62,7 @@ impl Engine {
             if *budget == 0 {
                 return Halt::Turn;
             }
+            let consistency = transaction.consistency;
             let Some((core, request)) = transaction.programs().asked(0) else {
                 *budget = budget.saturating_sub(self.step_program(transaction, 0, now));
                 continue;
@@ -75,7 +76,7 @@ impl Engine {
             let point = self.point(request.full_key()).expect("there is a ring");
             let asker =
                 ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
-            let demand = Demand { request, consistency: Consistency::Configured, point };
+            let demand = Demand { request, consistency, point };
             self.ask_replicas(asker, demand, now, links);
             *budget = budget.saturating_sub(ASKED_REQUESTS);
             return Halt::Asked;

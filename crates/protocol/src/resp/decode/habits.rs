@@ -6,8 +6,8 @@
 
 use super::tracking::Tracked;
 use super::{Facts, RespDecoder};
-use crate::resp::RespCommand;
 use crate::resp::options::{Refusal, is_on};
+use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Context, Reply, ReplyForm, Step};
 use ringlane_types::request::{Operation, Request};
 
@@ -82,12 +82,7 @@ impl RespDecoder {
     pub(super) fn next_by_habit<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         let mut step = self.next_usual(input, context);
         let Habits { answers, leaves_no_trace, is_relaxed, .. } = self.habits();
-        if is_relaxed
-            && let Step::Request {
-                request, reply: Reply { form: ReplyForm::Resp(form), .. }, ..
-            } = &mut step
-            && !request.operation.may_change()
-        {
+        if is_relaxed && let Some(Reply { form: ReplyForm::Resp(form), .. }) = of_read(&mut step) {
             *form = form.relaxed();
         }
         if leaves_no_trace
@@ -109,5 +104,16 @@ impl RespDecoder {
             self.set_habits(Habits { answers: Answers::All, ..self.habits() });
         }
         step.unanswered()
+    }
+}
+
+/// How a step is answered, if it only reads keys.
+fn of_read<'s, 'b>(step: &'s mut Step<'b>) -> Option<&'s mut Reply<'b>> {
+    match step {
+        Step::Request { request, reply, .. } if !request.operation.may_change() => Some(reply),
+        Step::Transaction { command: TransactionCommand::Program(call), reply, .. } => {
+            (!call.writes()).then_some(reply)
+        }
+        _ => None,
     }
 }
