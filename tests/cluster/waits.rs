@@ -36,11 +36,20 @@ fn all_replicas_are_counted_after_writes_of_any_kind_through_any_node() {
 }
 
 #[test]
-fn keys_that_blocking_pops_have_changed_are_asked_about() {
-    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+fn all_keys_that_pops_programs_and_scripts_have_changed_are_asked_about() {
+    let flags = [&THREE_COPIES[..], &["--scripts", "on"]].concat();
+    let Some(cluster) = Cluster::form(3, &flags) else { return };
     // A key that is too long for WAIT shows that it is covered, without a replica that lags.
     let long = format!("{{t}}{}", "k".repeat(2000));
-    for write in ["BLPOP {t}none LONG 0", "BLMPOP 0 2 {t}none LONG LEFT"] {
+    for write in [
+        "BLPOP {t}none LONG 0",
+        "BLMPOP 0 2 {t}none LONG LEFT",
+        "MSET {t}LONG 1 {t}after 1",
+        "LMPOP 2 {t}none LONG LEFT",
+        "LMOVE LONG {t}short LEFT LEFT",
+        "LMOVE {t}short LONG LEFT LEFT",
+        "EVAL return(redis.call('lpop',KEYS[2])) 2 {t}none LONG",
+    ] {
         say(&mut cluster.nodes[0].client(), &[&format!("RPUSH {long} 1")]);
         let told =
             say(&mut cluster.nodes[0].client(), &[&write.replace("LONG", &long), "WAIT 2 0"]);

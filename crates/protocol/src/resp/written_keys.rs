@@ -14,18 +14,19 @@ const HEAD_BYTES: usize = 3;
 pub struct WrittenKeys {
     bytes: Vec<u8>,
     count: usize,
-    /// The last one was too long.
-    lacks_last: bool,
+    /// For so many further writes one that was too long is among the latest.
+    lacking_for: usize,
 }
 
 impl WrittenKeys {
     /// Notes a write.
     #[inline]
     pub fn note(&mut self, key: Key<'_>) {
-        self.lacks_last = key.bytes.len() > WRITTEN_BYTES_KEPT;
-        if self.lacks_last {
+        if key.bytes.len() > WRITTEN_BYTES_KEPT {
+            self.lacking_for = KEYS_KEPT;
             return;
         }
+        self.lacking_for = self.lacking_for.saturating_sub(1);
         if self.count == 2 * KEYS_KEPT || self.bytes.len() > 2 * WRITTEN_BYTES_KEPT {
             self.drop_older();
         }
@@ -45,7 +46,7 @@ impl WrittenKeys {
         self.bytes.drain(..self.bytes.len() - rest.len());
     }
 
-    /// The keys, each once; `None` if the last one was too long to be kept.
+    /// The keys, each once; `None` if one of the latest was too long to be kept.
     pub fn distinct(&self) -> Option<Vec<KeyBuf>> {
         let (mut rest, mut keys) = (&self.bytes[..], Vec::<KeyBuf>::new());
         while let Some(key) = take_key(&mut rest) {
@@ -53,7 +54,7 @@ impl WrittenKeys {
                 keys.push(KeyBuf { database: key.database, bytes: key.bytes.to_vec() });
             }
         }
-        (!self.lacks_last).then_some(keys)
+        (self.lacking_for == 0).then_some(keys)
     }
 }
 
@@ -88,12 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_named_once_and_a_long_one_is_missed_until_the_next_write() {
+    fn a_key_is_named_once_and_a_long_one_is_missed_while_it_is_among_the_latest() {
         let mut written = WrittenKeys::default();
         written.note(key(b"a"));
         written.note(key(&[0; WRITTEN_BYTES_KEPT + 1]));
-        assert_eq!(written.distinct(), None);
-        written.note(key(b"a"));
+        for _ in 0..KEYS_KEPT {
+            assert_eq!(written.distinct(), None);
+            written.note(key(b"a"));
+        }
         assert_eq!(written.distinct().map(|keys| keys.len()), Some(1));
     }
 }
