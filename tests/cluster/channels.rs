@@ -2,7 +2,7 @@
 
 use crate::live::Client;
 use crate::live::resp::command;
-use crate::nodes::Cluster;
+use crate::nodes::{Cluster, wait_for};
 
 /// Subscribers of each node, more than it has cores.
 const SUBSCRIBERS: usize = 4;
@@ -42,6 +42,33 @@ fn a_publisher_waits_for_a_full_link_and_each_message_crosses_it_once() {
         expect(&mut subscriber, &["*3", "message", "news", &message(number)]);
     }
     assert_eq!(cluster.nodes[0].figure("messages_published"), MESSAGES as u64);
+}
+
+#[test]
+fn what_fits_the_query_buffer_crosses_a_link_with_a_shorter_queue() {
+    let Some(cluster) = Cluster::form(2, &["--link-queue", "1MiB"]) else { return };
+    let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+    send(&mut subscriber, &["SUBSCRIBE", "news"]);
+    expect(&mut subscriber, &["*3", "subscribe", "news", ":1"]);
+    let message = "x".repeat(3 << 20);
+    send(&mut publisher, &["PUBLISH", "news", &message]);
+    expect(&mut subscriber, &["*3", "message", "news", &message]);
+}
+
+#[test]
+fn a_message_of_a_transaction_that_a_full_link_cannot_take_is_counted() {
+    let flags = ["--link-queue", "1MiB", "--dead-after", "2m"];
+    let Some(mut cluster) = Cluster::form(3, &flags) else { return };
+    let (mut publisher, message) = (cluster.nodes[0].client(), "x".repeat(900_000));
+    cluster.nodes[2].freeze();
+    wait_for("one is dropped", || {
+        for words in [&["MULTI"][..], &["PUBLISH", "news", &message], &["EXEC"]] {
+            send(&mut publisher, words);
+        }
+        expect(&mut publisher, &["+OK", "+QUEUED", "*1", ":0"]);
+        cluster.nodes[0].figure("messages_dropped") > 0
+    });
+    cluster.nodes[2].resume();
 }
 
 #[test]

@@ -233,8 +233,9 @@ fn report(event: CoreEvent, mesh: &mut Mesh) {
     mesh.send(mesh.control(), CoreMessage::Event(event));
 }
 
-/// Longest message that this node accepts: the largest item with its framing, and more.
+/// Longest message that this node accepts: the largest item with its framing and more, or the longest command.
 pub(crate) fn frame_bytes_max(config: &Config, cluster: &ClusterConfig) -> u32 {
-    let bytes = cluster.link_queue_bytes_max + u64::from(config.item_bytes_max) + AROUND_BYTES;
+    let items = cluster.link_queue_bytes_max + u64::from(config.item_bytes_max);
+    let bytes = items.max(config.limits().query_bytes_max() as u64) + AROUND_BYTES;
     bytes.min(BODY_BYTES_MAX as u64) as u32
 }
