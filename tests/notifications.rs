@@ -139,6 +139,24 @@ fn changes_of_all_protocols_are_published_in_json() {
 }
 
 #[test]
+fn who_hears_of_a_flush_finds_nothing_on_any_core() {
+    let server =
+        Server::start(&["--cpus", "0,0,0,0,0,0,0,0", "-m", "128", "--change-channel", "c"]);
+    let keys = Vec::from_iter((0..48).map(|key| key.to_string()));
+    let exists = Vec::from_iter(["EXISTS"].into_iter().chain(keys.iter().map(String::as_str)));
+    let (mut writer, mut readers) = (server.connect(), [(); 4].map(|()| server.connect()));
+    for round in 0..40 {
+        keys.iter().for_each(|key| writer.store(key, b"old"));
+        let mut told = subscriber(&server, &["c"]);
+        writer.send(b"flush_all\r\n");
+        while !message(&mut told)[3].contains("\"flush\"") {}
+        readers[round % 4].send(&command(&exists));
+        assert_eq!(readers[round % 4].line(), ":0");
+        assert_eq!(writer.line(), "OK");
+    }
+}
+
+#[test]
 fn each_eviction_is_told_on_both_kinds_of_channels() {
     let flags =
         ["-t", "2", "-m", "16", "--change-channel", "changes", "--notify-keyspace-events", "Ee"];

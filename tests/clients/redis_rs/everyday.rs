@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use redis::cluster::{ClusterClient, cluster_pipe};
+use redis::cluster::{ClusterClient, ClusterConnection, cluster_pipe};
+use redis::cluster_routing::{RoutingInfo, SingleNodeRoutingInfo};
 use redis::{Client, Commands, Connection, ConnectionLike, RedisResult};
 
 const KEYS: usize = 500;
@@ -21,6 +22,7 @@ fn main() -> RedisResult<()> {
         numbers.iter().for_each(|&i| _ = pipeline.set(key(i), i).ignore().get(key(i)));
         assert_eq!(pipeline.query::<Vec<usize>>(&mut cluster)?, numbers);
         expiry(&mut cluster)?;
+        assert_eq!(scan_each_node(&mut cluster)?, numbers.iter().copied().map(key).collect());
         channels(&mut cluster, &mut first)?;
         be_killed(&mut cluster)?;
         // It connects again by itself, to each node that a key leads to.
@@ -48,6 +50,28 @@ fn main() -> RedisResult<()> {
 
 fn key(number: usize) -> String {
     format!("key:{number}")
+}
+
+/// Its cluster client leaves it to the user to send SCAN to each node.
+fn scan_each_node(cluster: &mut ClusterConnection) -> RedisResult<HashSet<String>> {
+    let nodes: String = redis::cmd("CLUSTER").arg("NODES").query(cluster)?;
+    let mut found = HashSet::new();
+    for line in nodes.lines().filter(|line| line.contains("master")) {
+        let address = line.split([' ', '@']).nth(1).and_then(|it| it.rsplit_once(':'));
+        let (host, port) = address.expect("an address");
+        let port = port.parse().expect("a port");
+        let node = SingleNodeRoutingInfo::ByAddress { host: host.into(), port };
+        let mut cursor = Some(0);
+        while let Some(at) = cursor {
+            let mut scan = redis::cmd("SCAN");
+            scan.arg(at).arg("MATCH").arg("key:*").arg("COUNT").arg(100);
+            let answer = cluster.route_command(&scan, RoutingInfo::SingleNode(node.clone()))?;
+            let (next, keys): (u64, Vec<String>) = redis::from_redis_value(answer)?;
+            found.extend(keys);
+            cursor = (next != 0).then_some(next);
+        }
+    }
+    Ok(found)
 }
 
 /// One that is disturbed, and therefore made again.
