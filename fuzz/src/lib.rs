@@ -59,6 +59,21 @@ struct Connection {
     thorough: bool,
 }
 
+/// Makes the operation of a value that was received apart what it is if all arrives at once.
+fn give_value<'b>(operation: &mut Operation<'b>, value: &'b [u8], scratch: &'b Bump) {
+    match operation {
+        Operation::Store(store) => store.value = Body::Bytes(value),
+        Operation::Call(call) => {
+            let list = ringlane_protocol::resp::ValueOptions::with_value(
+                call.arguments,
+                Value::Whole(value),
+            );
+            call.arguments.0 = scratch.alloc_slice_copy(&list);
+        }
+        other => panic!("a value for {other:?}"),
+    }
+}
+
 impl Connection {
     fn new(decoder: Decoder) -> Self {
         Self { decoder, said: Vec::new(), out: Vec::new(), thorough: false }
@@ -108,17 +123,27 @@ impl Connection {
                     let Some(trailer) = input.get(value_end..block_end) else {
                         return self.said;
                     };
-                    if self.decoder.trailer_is_valid(trailer) {
-                        let mut request = request;
-                        let Operation::Store(store) = &mut request.operation else {
-                            panic!("a body for {request:?}");
-                        };
-                        store.value = Body::Bytes(&input[start..value_end]);
-                        self.request(&request, &reply);
-                    } else {
-                        self.answer(text::bad_data_chunk(&reply));
-                    }
+                    let value = &input[start..value_end];
                     start = block_end;
+                    let mut operation = Ok(request.operation);
+                    if let Some(decoder) = self.decoder.with_options_of_value() {
+                        let Some(options) = decoder.options_of_value(&input[start..], &context)
+                        else {
+                            return self.said;
+                        };
+                        start += options.consumed;
+                        operation = options.operation;
+                    }
+                    match operation {
+                        _ if !self.decoder.trailer_is_valid(trailer) => {
+                            self.answer(text::bad_data_chunk(&reply))
+                        }
+                        Err(line) => self.answer(Answer::Bytes(line)),
+                        Ok(mut operation) => {
+                            give_value(&mut operation, value, &scratch);
+                            self.request(&Request { operation, ..request }, &reply);
+                        }
+                    }
                 }
                 Step::Transaction { consumed, command, reply } => {
                     self.said.push(format!("{command:?} {reply:?}"));

@@ -6,6 +6,8 @@
 //! One for another core, or on a cluster node, is collected in a buffer that grows as its bytes
 //! arrive, and for which the caller must have memory. If it has none, the store is executed as
 //! refused, so that the old value is removed where a refusal removes it, and its data is dropped.
+//!
+//! In Redis' protocol options may follow the value: see `options`.
 
 use std::mem;
 use std::ops::RangeInclusive;
@@ -21,7 +23,9 @@ use ringlane_protocol::{Context, Reply};
 use ringlane_shard::{Shard, StageRefusal, Staging};
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Consistency, Operation, Request, Span, Staged};
-use ringlane_types::time::Instant;
+use ringlane_types::time::{Deadline, Instant};
+
+mod options;
 
 /// Minimum growth in bytes of the buffer of a value for another core.
 const BUFFER_STEP_BYTES: usize = 32 << 10;
@@ -158,13 +162,16 @@ impl Engine {
             unreachable!("only stores have a value");
         };
         self.note_written(session, [request.full_key()]);
+        let has_options = session.decoder.with_options_of_value().is_some();
         // In a cluster a value may belong elsewhere, so it is not received into the shard.
         let is_here = self.owner(request) == self.config.core && self.cluster_part.is_none();
         let target = match is_here {
             true => {
                 let key_bytes = request.key.len();
+                // Options mostly bring a deadline, for which the item needs room.
+                let deadline = if has_options { Deadline::from_millis(1) } else { store.deadline };
                 Target::Awaited(
-                    Staging::new(key_bytes, store.flags, store.deadline, value_bytes)
+                    Staging::new(key_bytes, store.flags, deadline, value_bytes)
                         .in_database(request.database()),
                 )
             }
@@ -172,7 +179,7 @@ impl Engine {
         };
         session.upcoming = Upcoming::Value(Box::new(StreamingBody {
             request: encoded(request),
-            sequence: match self.may_be_overtaken() {
+            sequence: match has_options || self.may_be_overtaken() {
                 true => {
                     session.pipeline.reserve_allowed(reply, Allowed::default(), Order::of(request))
                 }
@@ -202,7 +209,7 @@ impl Engine {
     ) -> Option<Stop<'b>> {
         match session.upcoming {
             Upcoming::Transaction(_) => self.go_on_with_transaction(session, context, out, outbox),
-            _ => self.take_body(session, input, at, context.now, out, outbox),
+            _ => self.take_body(session, input, at, context, out, outbox),
         }
     }
 
@@ -214,10 +221,11 @@ impl Engine {
         session: &mut Session,
         input: &[u8],
         at: &mut usize,
-        now: Instant,
+        context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'b>> {
+        let now = context.now;
         loop {
             let rest = &input[*at..];
             let value = match &mut session.upcoming {
@@ -251,6 +259,7 @@ impl Engine {
                 }
             }
             if !rest.is_empty()
+                && !value.is_complete()
                 && matches!(value.target, Target::Buffer(_))
                 && !outbox.admits_value(value.value_bytes)
             {
@@ -263,11 +272,21 @@ impl Engine {
             if self.has_locks() && value.is_locked(&self.transactions.locks) {
                 return Some(Stop::HeldBack);
             }
+            let decoder = session.decoder.with_options_of_value();
+            let options = match decoder.map(|it| it.options_of_value(&input[*at..], context)) {
+                Some(None) => return Some(Stop::NeedInput),
+                options => options.flatten(),
+            };
             let value = session.take_value();
             if matches!(value.target, Target::Buffer(_)) {
                 outbox.end_value();
             }
-            self.store_value(session, value, now, out, outbox);
+            if let Some(options) = options {
+                *at += options.consumed;
+                self.store_with_options(session, value, options.operation, now, out, outbox);
+            } else {
+                self.store_value(session, value, now, out, outbox);
+            }
         }
     }
 

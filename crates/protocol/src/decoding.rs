@@ -1,10 +1,19 @@
 //! What is asked of the decoder of a connection, whichever protocol it speaks.
 
+use crate::resp::RespDecoder;
 use crate::{Context, Decoder, Protocols, Step, TakeRequest, login, memcached_binary};
 use ringlane_types::key::Database;
 use ringlane_types::request::Request;
 
 impl Decoder {
+    /// Itself, if options follow the long value that is arriving.
+    pub fn with_options_of_value(&mut self) -> Option<&mut RespDecoder> {
+        match self {
+            Decoder::Resp(decoder) if decoder.has_options_of_value() => Some(decoder),
+            _ => None,
+        }
+    }
+
     /// Takes the next step from `input`, which begins where the last step's `consumed` (and
     /// `skip`, or data block and trailer) ended.
     #[inline]

@@ -3,9 +3,10 @@
 
 use bumpalo::Bump;
 
-use super::{Context, Decoder, Limits, Step};
+use super::resp::ValueOptions;
+use super::{Answer, Context, Decoder, Limits, Step};
 use ringlane_types::hash::HashSecret;
-use ringlane_types::request::{Body, Operation, Request};
+use ringlane_types::request::{Body, Operation, Request, Value};
 use ringlane_types::time::Instant;
 
 /// The time at which tests of decoders run.
@@ -63,12 +64,32 @@ pub(crate) fn asked(
                     return seen;
                 }
                 start += trailer.len();
+                start += value.len();
+                if let Some(decoder) = decoder.with_options_of_value() {
+                    let Some(options) = decoder.options_of_value(&input[start..], &context) else {
+                        return seen;
+                    };
+                    start += options.consumed;
+                    match options.operation {
+                        Ok(operation) => request.operation = operation,
+                        Err(line) => {
+                            seen.push(format!("{:?}", Answer::Bytes(line)));
+                            continue;
+                        }
+                    }
+                }
                 // A value that is split off and one that arrived whole are the same store.
-                if let Operation::Store(store) = &mut request.operation {
-                    store.value = Body::Bytes(value);
+                match &mut request.operation {
+                    Operation::Store(store) => store.value = Body::Bytes(value),
+                    Operation::Call(call) => {
+                        call.arguments.0 = scratch.alloc_slice_copy(&ValueOptions::with_value(
+                            call.arguments,
+                            Value::Whole(value),
+                        ));
+                    }
+                    other => panic!("a value for {other:?}"),
                 }
                 seen.push(format!("{} {reply:?}", described(&request)));
-                start += value.len();
             }
             Step::Transaction { consumed, command, reply } => {
                 seen.push(format!("{command:?} {reply:?}"));

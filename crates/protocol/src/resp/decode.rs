@@ -1,6 +1,6 @@
 //! Arrays of byte strings, and lines, to steps.
 //!
-//! A command is decoded once it has wholly arrived; only the value of a plain SET is received apart.
+//! A command is decoded once it has wholly arrived; only a long value of a store is received apart (`long_values`).
 //! The table of commands says by categories and keys which file decodes one:
 //!
 //! | commands | file |
@@ -26,11 +26,11 @@ use std::sync::Arc;
 use super::options::Refusal;
 use super::{RespCommand, RespForm};
 use crate::{Answer, Context, Reply, ReplyForm, Step};
-use ringlane_types::call::{Arguments, Call, bulk_length};
+use ringlane_types::call::{Arguments, Call};
 use ringlane_types::command::{Access, Categories};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, KEY_BYTES_MAX};
-use ringlane_types::request::{Body, Operation, Request, Store};
+use ringlane_types::request::{Operation, Request, Store};
 use ringlane_types::users::User;
 
 mod acl;
@@ -43,6 +43,7 @@ mod invocation;
 mod keys;
 mod line;
 mod login;
+mod long_values;
 mod maintenance;
 mod node;
 mod program;
@@ -56,9 +57,10 @@ mod transaction;
 mod transfer;
 mod waiting;
 
+pub use long_values::ValueOptions;
 pub use maintenance::MovingEndpoint;
 
-use arrival::{Arrival, Scanned, Words, is_set_value};
+use arrival::{Arrival, Scanned, Words};
 use channels::only_for_subscribers;
 pub use connection::ends_pause;
 use habits::Habits;
@@ -101,10 +103,22 @@ impl Facts {
     const HABITS: u8 = 2;
     /// Its last request takes long, so that no other is performed at once with it.
     const PAUSES: u8 = 4;
+    /// The number of words behind the long value that is arriving.
+    const WORDS_BEHIND: u8 = 7 << 3;
 
     #[inline]
     fn has(self, fact: u8) -> bool {
         self.0 & fact != 0
+    }
+
+    fn words_behind(self) -> usize {
+        usize::from((self.0 & Self::WORDS_BEHIND) >> Self::WORDS_BEHIND.trailing_zeros())
+    }
+
+    fn set_words_behind(&mut self, words: usize) {
+        self.0 =
+            self.0 & !Self::WORDS_BEHIND | (words as u8) << Self::WORDS_BEHIND.trailing_zeros();
+        debug_assert_eq!(self.words_behind(), words);
     }
 
     fn set(&mut self, fact: u8, holds: bool) {
@@ -247,6 +261,7 @@ impl RespDecoder {
     /// Undoes the last step, which could not be performed yet: the next one is the same.
     #[cold]
     pub fn take_back(&mut self) {
+        self.facts.set_words_behind(0);
         if let Some(about) = &mut self.about {
             (self.facts, self.mode, self.keys) =
                 (about.before.facts, about.before.mode, about.before.keys);
@@ -271,6 +286,9 @@ impl RespDecoder {
         if self.facts.has(Facts::PAUSES) {
             self.facts.set(Facts::PAUSES, false);
             return Step::Answer { consumed: 1, answer: Answer::Silence, skip: 0 };
+        }
+        if self.has_options_of_value() {
+            return self.drop_options(input, context);
         }
         if self.facts.has(Facts::HABITS) {
             self.next_by_habit(input, context)
@@ -299,7 +317,7 @@ impl RespDecoder {
         let (words, first, end) = match self.arrival.scan(input, streams, context.limits) {
             Ok(Scanned::Incomplete) if !streams => return Step::Incomplete,
             Ok(Scanned::Incomplete) => {
-                return self.streamed_set(input, context).unwrap_or(Step::Incomplete);
+                return self.begin_value(input, context).unwrap_or(Step::Incomplete);
             }
             Ok(Scanned::Whole { words, first, end }) => (words, first, end),
             Err(refusal) => return self.close_after(&refusal, context),
@@ -388,53 +406,6 @@ impl RespDecoder {
         let words_max = WORDS_AT_ONCE_MAX * if command == RespCommand::GeoAdd { 4 } else { 1 };
         words.count > words_max && (is_collected || !command.asks_key_by_key())
             || is_kept && bytes > context.limits.command_bytes_max()
-    }
-
-    /// The beginning of a plain SET whose long value is still arriving.
-    fn streamed_set<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
-        if self.arrival.words_left() != 1 || !is_set_value(input, 1) {
-            return None;
-        }
-        let at = self.arrival.scanned as usize;
-        let (value_bytes, line) = bulk_length(&input[at..])?;
-        let key = Arguments(&input[13..]).next()?;
-        let consumed = at + line;
-        let refusal = match self.mode {
-            Mode::Subscriptions => Some(only_for_subscribers(RespCommand::Set)),
-            _ => (!is_key(key)).then_some(KEY_LENGTH),
-        };
-        if let Some(refusal) = refusal {
-            self.command = Some(RespCommand::Set);
-            self.arrival = Arrival::default();
-            let answer = error(&refusal, context);
-            return Some(Step::Answer { consumed, answer, skip: value_bytes as u64 + 2 });
-        }
-        let form = RespForm::new(RespCommand::Set, self.is_version3());
-        if !context.limits.value_fits(value_bytes) {
-            self.arrival = Arrival::default();
-            let refused = Body::Refused(value_bytes as u64);
-            let operation = Operation::Store(Store { value: refused, ..stored(b"") });
-            return Some(match request(key, operation, form, consumed, context) {
-                Step::Request { consumed, request, reply, .. } => {
-                    Step::Request { consumed, request, reply, skip: value_bytes as u64 + 2 }
-                }
-                step => step,
-            });
-        }
-        if value_bytes < context.limits.body_bytes_streamed as usize {
-            return None;
-        }
-        self.arrival = Arrival::default();
-        match request(key, Operation::Store(stored(b"")), form, consumed, context) {
-            Step::Request { consumed, request, reply, .. } => Some(Step::StoreHeader {
-                consumed,
-                request,
-                reply,
-                value_bytes: value_bytes as u32,
-                trailer_bytes: 2,
-            }),
-            _ => None,
-        }
     }
 
     fn decode<'b>(&mut self, mut call: Invocation<'b, '_>, input: &'b [u8]) -> Decoded<'b> {

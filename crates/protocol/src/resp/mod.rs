@@ -33,7 +33,8 @@ pub use channels::{
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
-    About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, Watched, ends_pause,
+    About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, ValueOptions, Watched,
+    ends_pause,
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list,

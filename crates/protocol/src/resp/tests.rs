@@ -2,10 +2,12 @@
 //! answer stands in `tests/redis`.
 
 use super::{NOT_FIRST, NOT_LAST, RESP_COMMANDS, RespDecoder};
-use crate::pieces::asked;
-use crate::{Answer, Decoder, Limits};
+use crate::pieces::{NOW, asked};
+use crate::{Answer, Context, Decoder, Limits, Step};
+use bumpalo::Bump;
 use proptest::prelude::*;
 use ringlane_types::call::Arguments;
+use ringlane_types::hash::HashSecret;
 
 fn limits() -> Limits {
     Limits {
@@ -39,6 +41,46 @@ fn a_long_value_is_the_same_store_whether_it_is_streamed_or_not() {
     assert_eq!(whole.len(), 1);
     for piece in [1, 7, 100, 600] {
         assert_eq!(steps(&input, piece), whole, "{piece} bytes at a time");
+    }
+}
+
+#[test]
+fn so_is_one_with_options_before_or_behind_it() {
+    let long = "v".repeat(3000);
+    for (line, is_streamed) in [
+        ("SET key V EX 10", true),
+        ("set key V nx px 10", true),
+        ("SET key V XX GET EX 10", true),
+        ("SET key V IFEQ V", true),
+        ("SET key V KEEPTTL", true),
+        ("SET key V EX 0", true),
+        ("SET key V what", true),
+        ("SETEX key 10 V", true),
+        ("PSETEX key 10 V", true),
+        ("SETNX key V", true),
+        ("APPEND key V", true),
+        ("SETEX key never V", false),
+        ("SETEX key V v", false),
+        ("SETNX key V more", false),
+        ("SET key v IFEQ V", false),
+        ("SET V v EX 10", false),
+    ] {
+        let line = line.replace('V', &long);
+        let input = command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).repeat(2);
+        let whole = steps(&input, input.len());
+        assert_eq!(whole.len(), 2);
+        for piece in [1, 7, 600] {
+            assert_eq!(steps(&input, piece), whole, "{piece} bytes at a time");
+        }
+        let (scratch, hash_secret, limits) = (&Bump::new(), &HashSecret::of_seed(1), &limits());
+        let context = Context { limits, now: NOW, hash_secret, scratch };
+        let step = RespDecoder::default().next(&input[..2000], &context);
+        assert_eq!(
+            matches!(step, Step::StoreHeader { .. }),
+            is_streamed,
+            "{}",
+            line.replace(&long, "V")
+        );
     }
 }
 

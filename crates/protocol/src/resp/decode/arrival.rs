@@ -100,28 +100,36 @@ impl Arrival {
         while left > 0 {
             let unfit = u32::from(words.unfit) << UNFIT_SHIFT;
             *self = Self { scanned: at as u32, words_left: left as u32 | unfit };
-            let Some(&kind) = input.get(at) else { return Ok(Scanned::Incomplete) };
-            if kind != b'$' {
-                return Err(
-                    format!("ERR Protocol error: expected '$', got '{}'", kind as char).into()
-                );
-            }
-            let Some((bytes, line)) = word_length(&input[at..])? else {
+            let is_unbounded = streams && is_set_value(input, left);
+            let end_max = if is_unbounded { usize::MAX } else { bytes_max };
+            let Some((bytes, end)) = word_end(input, at, end_max)? else {
                 return Ok(Scanned::Incomplete);
             };
-            let end = at + line + bytes;
-            if end > bytes_max && !(streams && is_set_value(input, left)) {
-                return Err("ERR Protocol error: too big query".into());
-            }
-            if input.len() < end + 2 {
-                return Ok(Scanned::Incomplete);
-            }
             words.add(bytes);
-            at = end + 2;
+            at = end;
             left -= 1;
         }
         Ok(Scanned::Whole { words, first, end: at })
     }
+}
+
+/// The length of the word at `at` of `input`, and where the next one begins. `None` if it has not wholly arrived. Its
+/// bytes may end at `end_max`.
+pub(super) fn word_end(
+    input: &[u8],
+    at: usize,
+    end_max: usize,
+) -> Result<Option<(usize, usize)>, Refusal> {
+    let Some(&kind) = input.get(at) else { return Ok(None) };
+    if kind != b'$' {
+        return Err(format!("ERR Protocol error: expected '$', got '{}'", kind as char).into());
+    }
+    let Some((bytes, line)) = word_length(&input[at..])? else { return Ok(None) };
+    let end = at + line + bytes;
+    if end > end_max {
+        return Err("ERR Protocol error: too big query".into());
+    }
+    Ok((end + 2 <= input.len()).then_some((bytes, end + 2)))
 }
 
 /// Whether the last of `left` words is the value of a plain SET.
@@ -151,7 +159,7 @@ pub(super) fn word_count(input: &[u8], most: usize) -> Result<Option<(usize, usi
 /// The length of the word that `input` begins with, and that of the line which announces it. `None` if the
 /// line has not wholly arrived. What [`Arguments`](ringlane_types::call::Arguments) cannot read is refused
 /// here: they find the words again.
-#[inline(always)]
+#[inline]
 pub(super) fn word_length(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
     const INVALID: Refusal = Refusal::Borrowed("ERR Protocol error: invalid bulk length");
     match bulk_length(input) {

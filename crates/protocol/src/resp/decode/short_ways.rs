@@ -158,7 +158,8 @@ impl RespDecoder {
     /// Whether commands are performed as they come.
     #[inline(always)]
     fn is_usual(&self) -> bool {
-        self.mode <= Mode::Pushes && !self.facts.has(Facts::HABITS | Facts::PAUSES)
+        self.mode <= Mode::Pushes
+            && !self.facts.has(Facts::HABITS | Facts::PAUSES | Facts::WORDS_BEHIND)
     }
 
     /// See [`Decoder::next_plain`](crate::Decoder::next_plain).
@@ -261,9 +262,9 @@ impl RespDecoder {
         self.next_slow(input, context)
     }
 
-    /// Notes that a whole command has arrived, and returns the form of its answer.
+    /// Notes that a command is taken, and returns the form of its answer.
     #[inline(always)]
-    fn begin(&mut self, command: RespCommand) -> RespForm {
+    pub(super) fn begin(&mut self, command: RespCommand) -> RespForm {
         self.arrival = Arrival::default();
         self.command = Some(command);
         RespForm::new(command, self.is_version3())

@@ -1,0 +1,70 @@
+//! Options that follow a long value, as in `SET key value EX 60`.
+//!
+//! Most only say when the value expires or whether it is stored, and leave it where it was received. Those that
+//! need the old item make a function of the store. That gets a copy of the value, and is made like a read that had to
+//! be put off, since its answer may be long.
+
+use super::{OWN, StreamingBody, Target};
+use crate::defer::encoded;
+use crate::{BoundedOutput, Engine, Outbox, Session};
+use ringlane_protocol::pipeline::Completion;
+use ringlane_protocol::resp::ValueOptions;
+use ringlane_types::call::{Arguments, Call};
+use ringlane_types::codec;
+use ringlane_types::data::Data;
+use ringlane_types::request::{Chained, Operation, Request, Response, Value};
+use ringlane_types::time::Instant;
+
+impl Engine {
+    /// Does with a value what its options have made of its store, or answers with their refusal.
+    pub(super) fn store_with_options(
+        &mut self,
+        session: &mut Session,
+        mut arrived: Box<StreamingBody>,
+        operation: Result<Operation<'_>, &[u8]>,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let mut request = codec::decode_request(&arrived.request).expect(OWN);
+        let message;
+        let response = match operation {
+            Ok(Operation::Store(chosen)) => {
+                let Operation::Store(store) = &mut request.operation else { unreachable!("{OWN}") };
+                store.mode = chosen.mode;
+                // Otherwise it keeps the default.
+                if !chosen.deadline.is_never() {
+                    store.deadline = chosen.deadline;
+                }
+                arrived.request = encoded(&request);
+                return self.store_value(session, arrived, now, out, outbox);
+            }
+            Ok(Operation::Call(call)) => {
+                let list =
+                    ValueOptions::with_value(call.arguments, self.arrived_value(&arrived.target));
+                let operation = Operation::Call(Call { arguments: Arguments(&list), ..call });
+                let request = Request { operation, ..request };
+                self.traffic.taken += 1;
+                self.note_awaited(arrived.sequence, &request);
+                message = encoded(&request);
+                Response::OverAllowance { value_bytes: 0, request: &message }
+            }
+            Ok(other) => unreachable!("{other:?} has no value"),
+            Err(refusal) => Response::Data(Data(refusal)),
+        };
+        let failure =
+            session.pipeline.complete(arrived.sequence, Completion::Response(&response), now, out);
+        self.commands.end(failure);
+        arrived.target.abandon(&mut self.shard);
+    }
+
+    fn arrived_value<'s>(&'s self, target: &'s Target) -> Value<'s> {
+        match target {
+            Target::Awaited(_) => unreachable!("nothing arrives before there is room for it"),
+            Target::Item(_, spans) => {
+                Value::Chained(Chained { memory: self.shard.memory(), spans })
+            }
+            Target::Buffer(value) => Value::Whole(value),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Stores of Redis' protocol whose value is received apart: they do what they do when all arrives at once.
+
+use proptest::prelude::*;
+use ringlane_protocol::Limits;
+use ringlane_testing::node::{HASH_SEED, NodeSettings, TestNode};
+use ringlane_types::call::Arguments;
+use ringlane_types::hash::core_of;
+
+/// `K` is a key, `A` and `B` are long values.
+const LINES: [&str; 19] = [
+    "SET K A",
+    "SET K B EX 100",
+    "SET K A NX PX 5000",
+    "SET K B XX",
+    "SET K A GET",
+    "SET K B GET EX 7",
+    "SET K B IFEQ A",
+    "SET K A KEEPTTL",
+    "SET K A EXAT 1",
+    "SET K A EX 0",
+    "SET K B NX XX",
+    "SETEX K 9 A",
+    "SETNX K B",
+    "APPEND K A",
+    "GET K",
+    "PTTL K",
+    "DEL K",
+    "LPUSH K a",
+    "CLIENT REPLY SKIP",
+];
+
+fn settings() -> NodeSettings {
+    let limits = Limits { body_bytes_streamed: 256, ..Limits::default() };
+    NodeSettings { core_count: 2, limits, ..NodeSettings::default() }
+}
+
+fn command(line: &str, core: u32) -> Vec<u8> {
+    let mut keys = (0..).map(|number: u32| format!("key:{number}").into_bytes());
+    let key = keys.find(|key| core_of(key, HASH_SEED, 2) == core).expect("half of them");
+    let mut bytes = format!("*{}\r\n", line.split(' ').count()).into_bytes();
+    for word in line.split(' ') {
+        let word = match word {
+            "K" => &key[..],
+            "A" => &[b'a'; 1000],
+            "B" => &[b'b'; 9000],
+            word => word.as_bytes(),
+        };
+        Arguments::push(&mut bytes, word);
+    }
+    bytes
+}
+
+fn told(node: &TestNode) -> String {
+    node.out.bytes.escape_ascii().to_string()
+}
+
+proptest! {
+    #[test]
+    fn options_behind_a_value_mean_the_same_however_it_arrives(
+        lines in prop::collection::vec((prop::sample::select(&LINES[..]), 0..2u32), 1..12),
+        cuts in prop::collection::vec(prop_oneof![1..12usize, 900..1100usize, 1..9100usize], 0..60),
+        choices in prop::collection::vec(0..5000usize, 1..9),
+    ) {
+        let last = [("PING", 0), ("GET K", 0), ("PTTL K", 0), ("GET K", 1), ("PTTL K", 1)];
+        let commands: Vec<_> = lines.into_iter().chain(last).map(|(line, core)| command(line, core)).collect();
+        let (mut whole, mut cut) = (TestNode::new(settings()), TestNode::new(settings()));
+        commands.iter().for_each(|command| whole.talk(command, &[], &[1]));
+        cut.talk(&commands.concat(), &cuts, &choices);
+        prop_assert_eq!(told(&cut), told(&whole));
+    }
+}
+
+#[test]
+fn a_value_with_a_ttl_behind_it_is_received_into_its_item() {
+    let mut node = TestNode::new(settings());
+    let input = command("SET K B EX 100", 0);
+    node.arrive(&input[..100], 1);
+    let [span] = *node.session.item_spans() else { panic!("it has no item of one piece") };
+    node.talk(&input[100..], &[], &[5000]);
+    // Were it copied, this would change nothing.
+    node.engines[0].shard.memory_mut()[span.offset as usize] = b'!';
+    node.talk(&[command("GETRANGE K 0 1", 0), command("TTL K", 0)].concat(), &[], &[1]);
+    assert_eq!(told(&node), r"+OK\r\n$2\r\n!b\r\n:100\r\n");
+}
+
+#[test]
+fn the_options_of_a_value_without_memory_are_dropped_with_it() {
+    let mut node = TestNode::new(NodeSettings { value_bytes_max: 2000, ..settings() });
+    node.talk(&[command("SET K B EX 100", 1), command("PING", 0)].concat(), &[100, 8935, 3], &[1]);
+    let told = told(&node);
+    assert!(told.starts_with("-OOM") && told.ends_with(r".\r\n+PONG\r\n"), "{told}");
+}
+
+#[test]
+fn what_is_no_word_behind_a_value_ends_the_connection_and_stores_nothing() {
+    let mut node = TestNode::new(settings());
+    let mut input = command("SET K A NX", 0);
+    let at = input.len() - "$2\r\nNX\r\n".len();
+    input[at] = b'*';
+    node.talk(&input, &[100], &[1]);
+    assert_eq!(told(&node), r"-ERR Protocol error: expected \'$\', got \'*\'\r\n");
+    assert!(node.is_closed);
+    assert_eq!(node.engines[0].shard.counters().total_items, 0);
+}

@@ -1,0 +1,201 @@
+//! Stores whose long value is received apart, straight into its item.
+//!
+//! `SETEX`, `APPEND` and their like end with their value. `SET` may have options behind it, so it begins as a plain one,
+//! and becomes what they say once the value has arrived: [`RespDecoder::options_of_value`]. If the store is refused
+//! before that, nobody asks, and they are dropped.
+
+use super::arrival::{Words, is_set_value, word_end};
+use super::channels::only_for_subscribers;
+use super::invocation::{Invocation, KEY_LENGTH, error};
+use super::{Facts, Mode, RespDecoder, is_key, stored};
+use crate::resp::RespCommand;
+use crate::resp::options::Refusal;
+use crate::{Answer, Context, Reply, ReplyForm, Step};
+use ringlane_types::call::{Arguments, bulk_length};
+use ringlane_types::data::DataWriter;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{Body, Operation, Request, Store, Value};
+
+/// A word without bytes, which stands in for the value.
+const NO_VALUE: &[u8] = b"$0\r\n\r\n";
+/// Bytes behind a value.
+const TRAILER_BYTES: u8 = 2;
+
+/// What the words behind a long value make of its store.
+#[derive(Debug)]
+pub struct ValueOptions<'b> {
+    /// Their length in the input.
+    pub consumed: usize,
+    /// The operation, as it would be for an empty value: that of a function is its first argument. Or the line that
+    /// refuses it.
+    pub operation: Result<Operation<'b>, &'b [u8]>,
+}
+
+impl ValueOptions<'_> {
+    /// The arguments of their function, given those for an empty value, for this one.
+    pub fn with_value(arguments: Arguments<'_>, value: Value<'_>) -> Vec<u8> {
+        let options = arguments.0.strip_prefix(NO_VALUE).expect("the value comes first");
+        let mut list = Vec::with_capacity(value.len() + options.len() + 16);
+        DataWriter(&mut list).bytes_of(value.len(), value.parts());
+        list.extend_from_slice(options);
+        list
+    }
+}
+
+impl RespDecoder {
+    /// The beginning of a store whose value is still arriving, if that is long or refused.
+    pub(super) fn begin_value<'b>(
+        &mut self,
+        input: &'b [u8],
+        context: &Context<'b>,
+    ) -> Option<Step<'b>> {
+        let (at, left) = (self.arrival.scanned as usize, self.arrival.words_left() as usize);
+        let [b'*', count @ b'3'..=b'9', b'\r', b'\n', before @ ..] = &input[..at] else {
+            return None;
+        };
+        let (value_bytes, line) = bulk_length(&input[at..])?;
+        let (count, consumed, mut words) =
+            (usize::from(count - b'0'), at + line, Arguments(before));
+        let (command, key) = (RespCommand::named(words.next()?)?, words.next()?);
+        let is_plain = is_set_value(input, left);
+        if is_plain && let Some(refusal) = self.refuse_set(key, value_bytes, consumed, context) {
+            return Some(refusal);
+        }
+        let place_of_value = match command {
+            RespCommand::Set | RespCommand::SetNx | RespCommand::Append => 2,
+            RespCommand::SetEx | RespCommand::PSetEx => 3,
+            _ => return None,
+        };
+        // What would be refused for another reason is decoded as a whole. The engine checks rights for a plain one.
+        let is_sound = command.spec().accepts(count)
+            && is_key(key)
+            && context.limits.value_fits(value_bytes)
+            && self.mode <= Mode::Pushes
+            && (is_plain || self.limited_rights().is_none());
+        let is_long = value_bytes >= context.limits.body_bytes_streamed as usize;
+        if count - left != place_of_value || !is_long || !is_sound {
+            return None;
+        }
+        let operation = self.operation_of(command, [words.0, NO_VALUE], context).ok()?;
+        let (request, reply) = self.take_header(command, key, operation, context);
+        self.facts.set_words_behind(left - 1);
+        let value_bytes = value_bytes as u32;
+        Some(Step::StoreHeader {
+            consumed,
+            request,
+            reply,
+            value_bytes,
+            trailer_bytes: TRAILER_BYTES,
+        })
+    }
+
+    /// The step of a plain SET that fails whatever the bytes of its value are. These are dropped, however many.
+    fn refuse_set<'b>(
+        &mut self,
+        key: &'b [u8],
+        value_bytes: usize,
+        consumed: usize,
+        context: &Context<'b>,
+    ) -> Option<Step<'b>> {
+        let skip = value_bytes as u64 + u64::from(TRAILER_BYTES);
+        let refusal = match self.mode {
+            Mode::Subscriptions => Some(only_for_subscribers(RespCommand::Set)),
+            _ => (!is_key(key)).then_some(KEY_LENGTH),
+        };
+        if let Some(refusal) = refusal {
+            self.begin(RespCommand::Set);
+            return Some(Step::Answer { consumed, answer: error(&refusal, context), skip });
+        }
+        if context.limits.value_fits(value_bytes) {
+            return None;
+        }
+        let operation =
+            Operation::Store(Store { value: Body::Refused(value_bytes as u64), ..stored(b"") });
+        let (request, reply) = self.take_header(RespCommand::Set, key, operation, context);
+        Some(Step::Request { consumed, request, reply, skip })
+    }
+
+    fn take_header<'b>(
+        &mut self,
+        command: RespCommand,
+        key: &'b [u8],
+        operation: Operation<'b>,
+        context: &Context<'b>,
+    ) -> (Request<'b>, Reply<'b>) {
+        let form = self.begin(command);
+        let hash = KeyHash::of(key, context.hash_secret);
+        (Request { key, hash, operation }, Reply::plain(ReplyForm::Resp(form)))
+    }
+
+    /// What `command` does with the arguments behind its key, which are in two parts.
+    fn operation_of<'b>(
+        &self,
+        command: RespCommand,
+        [first, second]: [&[u8]; 2],
+        context: &Context<'b>,
+    ) -> Result<Operation<'b>, Refusal> {
+        let list = context.scratch.alloc_slice_fill_copy(first.len() + second.len(), 0);
+        list[..first.len()].copy_from_slice(first);
+        list[first.len()..].copy_from_slice(second);
+        let (version3, database) = (self.is_version3(), self.database);
+        let (words, arguments) = (Words::default(), Arguments(list));
+        Invocation { command, words, arguments, consumed: 0, version3, database, context }
+            .on_string()
+    }
+
+    /// Whether options follow the long value that is arriving.
+    pub fn has_options_of_value(&self) -> bool {
+        self.facts.has(Facts::WORDS_BEHIND)
+    }
+
+    /// Takes these options from `input`, which begins behind the value. `None` until they have arrived.
+    pub fn options_of_value<'b>(
+        &mut self,
+        input: &[u8],
+        context: &Context<'b>,
+    ) -> Option<ValueOptions<'b>> {
+        let (consumed, operation) = match self.take_words_behind(input, context).transpose()? {
+            Ok(end) => {
+                (end, self.operation_of(RespCommand::Set, [NO_VALUE, &input[..end]], context))
+            }
+            Err(refusal) => {
+                // The input stays, so that the caller calls again and gets the close.
+                self.mode = Mode::Closing;
+                (0, Err(refusal))
+            }
+        };
+        let operation = operation.map_err(|refusal| match error(&refusal, context) {
+            Answer::Bytes(line) => line,
+            Answer::Silence => unreachable!("an error has words"),
+        });
+        Some(ValueOptions { consumed, operation })
+    }
+
+    /// Drops the options of a store that has been refused.
+    #[cold]
+    pub(super) fn drop_options<'b>(&mut self, input: &[u8], context: &Context<'b>) -> Step<'b> {
+        match self.take_words_behind(input, context) {
+            Ok(None) => Step::Incomplete,
+            Ok(Some(consumed)) => Step::Answer { consumed, answer: Answer::Silence, skip: 0 },
+            Err(refusal) => self.close_after(&refusal, context),
+        }
+    }
+
+    /// Where the words behind a value end, once they have arrived.
+    fn take_words_behind(
+        &mut self,
+        input: &[u8],
+        context: &Context<'_>,
+    ) -> Result<Option<usize>, Refusal> {
+        let bytes_max = context.limits.query_bytes_max();
+        let mut end = Ok(Some(0));
+        for _ in 0..self.facts.words_behind() {
+            let Ok(Some(at)) = end else { break };
+            end = word_end(input, at, bytes_max).map(|word| word.map(|(_, end)| end));
+        }
+        if !matches!(end, Ok(None)) {
+            self.facts.set_words_behind(0);
+        }
+        end
+    }
+}
