@@ -73,9 +73,11 @@ fn a_message_of_a_transaction_that_a_full_link_cannot_take_is_counted() {
 
 #[test]
 fn a_publisher_goes_on_when_a_node_that_hangs_is_declared_dead() {
-    let Some(mut cluster) = Cluster::form(3, &["--link-queue", "1MiB"]) else { return };
-    let (mut publisher, message) = (cluster.nodes[0].client(), "x".repeat(300_000));
+    // It is not idle meanwhile.
+    let flags = ["--link-queue", "1MiB", "--idle-timeout", "3"];
+    let Some(mut cluster) = Cluster::form(3, &flags) else { return };
     cluster.nodes[2].freeze();
+    let (mut publisher, message) = (cluster.nodes[0].client(), "x".repeat(300_000));
     for _ in 0..MESSAGES {
         send(&mut publisher, &["PUBLISH", "news", &message]);
         assert_eq!(publisher.line(), ":0");

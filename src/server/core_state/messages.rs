@@ -97,7 +97,13 @@ impl CoreState {
 
     /// Has those try again who wait for room on a link to publish.
     pub(in crate::server) fn release_publishers(&mut self) {
-        self.engine.take_held_publishers().into_iter().for_each(|index| self.list(index));
+        for index in self.engine.take_held_publishers() {
+            if let Some(connection) = self.connections.get_mut(index) {
+                // It is not idle, but waits for us.
+                connection.last_active = self.now;
+                self.waiting.list(connection);
+            }
+        }
     }
 
     #[cold]
