@@ -39,6 +39,8 @@ with cluster(binary, 2, 2, 1) as nodes:
     plain, aware, deaf = listener(leaving.port), listener(staying[0].redis_port), listener(leaving.port)
     deaf.send_command("CLIENT", "MAINT_NOTIFICATIONS", "OFF")
     assert deaf.read_response() == b"OK"
+    blocked = listener(leaving.port)
+    blocked.send_command("BLPOP", "nothing", 0)
     unwanted = []
     deaf._parser.set_node_moving_push_handler(unwanted.append)
     client = redis.RedisCluster(host="127.0.0.1", port=staying[0].redis_port)
@@ -49,6 +51,9 @@ with cluster(binary, 2, 2, 1) as nodes:
     draining = drain(leaving)
     moving = pushes_of(plain)
     assert moving.new_node_host == "127.0.0.1" and moving.new_node_port in [node.port for node in staying], moving
+    blocked._sock.settimeout(30)
+    assert blocked._sock.recv(1) == b">", "one that waits for an element is told meanwhile"
+    blocked.disconnect()
     deaf.send_command("PING")
     assert deaf.read_response() == b"PONG" and not unwanted
 

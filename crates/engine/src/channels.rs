@@ -238,12 +238,34 @@ impl Engine {
     }
 
     /// Writes a push between two answers of a client of version 3. False if there is no room or no place for it now.
-    pub fn push(&self, session: &mut Session, push: &[u8], out: &mut impl BoundedOutput) -> bool {
+    pub fn push(
+        &self,
+        session: &mut Session,
+        is_blocked: bool,
+        push: &[u8],
+        out: &mut impl BoundedOutput,
+    ) -> bool {
         let is_possible = self.takes_push(session, out);
         if is_possible {
-            self.answer(&mut session.pipeline, out, |out| out.bytes(push));
+            self.write_push(session, is_blocked, out, |out| out.bytes(push));
         }
         is_possible
+    }
+
+    /// Writes a push behind the answers that are due. If the client `is_blocked`, as by BLPOP, it does not wait for
+    /// that answer, which may never come.
+    fn write_push(
+        &self,
+        session: &mut Session,
+        is_blocked: bool,
+        out: &mut impl BoundedOutput,
+        write: impl FnOnce(&mut dyn Output),
+    ) {
+        // Such a command begins when all others are answered.
+        match is_blocked && session.pipeline.len() == 1 {
+            true => write(out),
+            false => self.answer(&mut session.pipeline, out, write),
+        }
     }
 
     fn takes_push(&self, session: &Session, out: &impl BoundedOutput) -> bool {
@@ -259,7 +281,7 @@ impl Engine {
         self.deliver_pushes(session, false, out);
     }
 
-    /// The same. If the client `is_blocked`, as by BLPOP, they do not wait for that answer, which may never come.
+    /// The same, also ahead of the answer for which a client `is_blocked`.
     pub fn deliver_pushes(
         &mut self,
         session: &mut Session,
@@ -276,12 +298,7 @@ impl Engine {
         {
             // Version 2 has no place for these.
             if version3 || !ringlane_pubsub::is_invalidation(&push) {
-                let write = |out: &mut dyn Output| encode_push(&push, version3, out);
-                // Such a command begins when all others are answered.
-                match is_blocked && session.pipeline.len() == 1 {
-                    true => write(out),
-                    false => self.answer(&mut session.pipeline, out, write),
-                }
+                self.write_push(session, is_blocked, out, |out| encode_push(&push, version3, out));
             }
             session.has_messages = self.pubsub.has_messages(id);
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::CoreState;
 use super::commands::redis_cluster::local_address;
-use crate::server::connection::Life;
+use crate::server::connection::{Life, List};
 use crate::stats::announcements::{moving, successors};
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_protocol::Decoder;
@@ -109,7 +109,9 @@ impl CoreState {
         let Some(push) = self.news_for(index) else { return Some(0) };
         let connection = self.connections.at(index);
         connection.out.ensure_buffer(&mut self.spare_outputs);
-        let is_written = self.engine.push(&mut connection.session, &push, &mut connection.out);
+        let is_blocked = connection.lists.contains(List::Blocked);
+        let is_written =
+            self.engine.push(&mut connection.session, is_blocked, &push, &mut connection.out);
         self.mark_dirty(index);
         is_written.then_some(push.len())
     }
