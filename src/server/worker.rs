@@ -37,6 +37,7 @@ use ringlane_engine::cluster::NoPeers;
 mod idling;
 mod journaling;
 mod lasting;
+mod looking_ahead;
 mod saving;
 
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
@@ -203,6 +204,7 @@ impl Worker {
             worked |= cluster.handle_updates(&mut self.core);
         }
         self.input_bytes = 0;
+        self.look_ahead(&events);
         for event in events.drain(..) {
             self.handle(event);
         }

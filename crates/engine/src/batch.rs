@@ -3,10 +3,11 @@
 use arrayvec::ArrayVec;
 
 use crate::perform::CLUSTERED;
-use crate::{Asked, BATCH, Batch, BoundedOutput, Engine, Outbox, Session};
+use crate::{Asked, BATCH, Batch, BoundedOutput, Engine, EngineConfig, Outbox, Session};
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_protocol::pipeline::Pipeline;
-use ringlane_protocol::{Context, Reply, Step};
+use ringlane_protocol::{Context, Reply, Step, probable_key};
+use ringlane_types::hash::{KeyHash, core_of};
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
@@ -14,7 +15,27 @@ use ringlane_types::time::Instant;
 /// small items as they have room for, which is counted after the batch.
 const BATCH_BYTES: usize = 16 << 10;
 
+/// Inputs whose first keys are prefetched together. More would push each other out of the caches.
+const INPUTS_AHEAD_MAX: usize = 128;
+/// A shard that has used less memory is in the caches anyway.
+const CACHED_BYTES_MAX: usize = 4 << 20;
+
 impl Engine {
+    /// Prefetches for the first request of each of these inputs, which are about to be fed. It is a guess, and one
+    /// for database 0: nothing is known of their connections.
+    #[inline(never)]
+    pub fn prefetch_inputs<'b>(&self, inputs: impl Iterator<Item = &'b [u8]>) {
+        if self.shard.touched_bytes() <= CACHED_BYTES_MAX {
+            return;
+        }
+        let EngineConfig { core, core_count, hash_seed, ref hash_secret, .. } = self.config;
+        let keys = inputs.take(INPUTS_AHEAD_MAX).filter_map(probable_key);
+        let own = keys.filter(|key| core_of(key, hash_seed, core_count) == core);
+        let hashes: ArrayVec<_, INPUTS_AHEAD_MAX> =
+            own.map(|key| KeyHash::of(key, hash_secret)).collect();
+        self.prefetch(hashes.iter().copied());
+    }
+
     /// Parses at most `room` requests into `batch` until it is full or a step is not a request;
     /// that step is returned unconsumed. Prefetches the data of the batch.
     #[inline]

@@ -28,6 +28,7 @@ pub mod command_stats;
 pub mod compact;
 mod decoding;
 mod gather;
+mod guessing;
 pub mod http;
 mod limits;
 mod line_buffer;
@@ -53,6 +54,7 @@ use text::meta;
 
 pub use admin_command::{AdminAnswer, AdminCommand};
 pub use command_names::is_command;
+pub use guessing::probable_key;
 pub use limits::Limits;
 pub use login::LoginDecoder;
 pub use memcached_command::{MEMCACHED_COMMANDS, MemcachedCommand};

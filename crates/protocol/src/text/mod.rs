@@ -31,6 +31,7 @@ pub use admin::encode_admin;
 pub use dump::{Dump, append_word, url_encode};
 pub use encode::encode;
 pub use error::TextError;
+pub(crate) use line::first_low;
 use line::{Line, Tokens};
 pub(super) use login::log_in;
 use retrieval::{Checked, Multiget};

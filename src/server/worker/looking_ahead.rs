@@ -1,0 +1,23 @@
+//! Prefetching across connections.
+//!
+//! A batch hides the waits for memory of one connection's requests. Most clients send one at a time, but then a turn
+//! has many such connections, whose waits can overlap just as well.
+
+use super::Worker;
+use crate::server::net_ring::NetEvent;
+
+/// With fewer events there is too little to overlap.
+const EVENTS_MIN: usize = 4;
+
+impl Worker {
+    /// Starts loading what the first request of each arrival will probably need.
+    #[inline]
+    pub(super) fn look_ahead(&self, events: &[NetEvent]) {
+        if events.len() >= EVENTS_MIN {
+            self.core.engine.prefetch_inputs(events.iter().filter_map(|event| match event {
+                NetEvent::Received { buffer, .. } => Some(self.net.bytes(buffer)),
+                _ => None,
+            }));
+        }
+    }
+}
