@@ -97,7 +97,7 @@ impl Shard {
     ) -> Response<'_> {
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
-        if !reads && !self.make_index_room(request.hash, now) {
+        if !reads && may_create(call.function) && !self.make_index_room(request.hash, now) {
             return Response::OutOfMemory;
         }
         let found = match self.find(request, now) {
@@ -265,6 +265,12 @@ impl Shard {
         ringlane_types::data::DataWriter(&mut self.scratch.answer).error(fault);
         Response::Data(Data(&self.scratch.answer))
     }
+}
+
+/// Whether a function that writes may store an item under a key that has none.
+#[inline(always)]
+fn may_create(function: Function) -> bool {
+    !matches!(function, Function::Expire | Function::Persist | Function::GetDel | Function::DelIfEq)
 }
 
 /// Whether a function is for keys whatever their values are. SET is, unless it looks at the old one.

@@ -3,6 +3,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::{Eviction, LfuConfig, Shard, ShardConfig};
+use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::request::{Get, Operation, Request, Response, Store};
 use ringlane_types::time::{Deadline, Instant};
@@ -147,6 +148,20 @@ fn the_number_of_items_is_kept_and_reached() {
         bench.settle();
         let left = if eviction == Eviction::None { 3000 } else { 10 };
         assert_eq!(bench.shard.gauges().items, left, "{name}");
+    }
+}
+
+#[test]
+fn what_cannot_create_an_item_needs_no_room_for_one() {
+    for (name, eviction) in Eviction::NAMES {
+        let mut bench = Bench::new(eviction, MIB);
+        bench.shard.set_items_max(Some(1));
+        assert!(bench.set(0, 8));
+        for function in [Function::Expire, Function::Persist, Function::GetDel, Function::DelIfEq] {
+            let call = Operation::Call(Call::new(function, Arguments(b"$1\r\n1\r\n")));
+            let is_refused = bench.ask(1, call, |answer| matches!(answer, Response::OutOfMemory));
+            assert!(!is_refused && bench.has(0), "{name}: {function:?}");
+        }
     }
 }
 
