@@ -263,15 +263,7 @@ impl Engine {
             }
             TransactionCommand::Script(..) => unreachable!("it may begin at once"),
             TransactionCommand::Transfer(asked) => {
-                let target = asked.target.map(|Key { database, bytes }| {
-                    let look = inspection(bytes, database, context);
-                    (self.owner(&look), bytes, look.hash)
-                });
-                let ttl = self.config.default_ttl;
-                let deadline =
-                    ttl.map_or(Deadline::NEVER, |ttl| Deadline::at(context.now.after(ttl)));
-                let event = event_of(form.command);
-                transfer = Some(Box::new(Transfer::new((asked.kind, event), target, deadline)));
+                transfer = Some(self.transfer_of(&asked, form, context));
                 (Purpose::Transfer, asked.sources.0.to_vec(), 0, Vec::new())
             }
         };
@@ -312,6 +304,21 @@ impl Engine {
             stage: Stage::Planning(Box::new(transaction)),
             reserved: 0,
         }));
+    }
+
+    fn transfer_of(
+        &self,
+        asked: &ringlane_protocol::resp::Transfer<'_>,
+        form: RespForm,
+        context: &Context<'_>,
+    ) -> Box<Transfer> {
+        let target = asked.target.map(|Key { database, bytes }| {
+            let look = inspection(bytes, database, context);
+            (self.owner(&look), bytes, look.hash)
+        });
+        let ttl = self.config.default_ttl;
+        let deadline = ttl.map_or(Deadline::NEVER, |ttl| Deadline::at(context.now.after(ttl)));
+        Box::new(Transfer::new((asked.kind, event_of(form.command)), target, deadline))
     }
 
     /// Goes on with the transaction of a connection. Returns why it stopped before the end.
