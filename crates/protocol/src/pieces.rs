@@ -5,8 +5,9 @@ use bumpalo::Bump;
 
 use super::resp::ValueOptions;
 use super::{Answer, Context, Decoder, Limits, Step};
+use ringlane_types::call::{Arguments, Call};
 use ringlane_types::hash::HashSecret;
-use ringlane_types::request::{Body, Operation, Request, Value};
+use ringlane_types::request::{Body, Operation, Request, Store, Value};
 use ringlane_types::time::Instant;
 
 /// The time at which tests of decoders run.
@@ -35,36 +36,27 @@ pub(crate) fn asked(
         }
         let before = start;
         match decoder.next(&input[start..end], &context) {
+            Step::Incomplete if end == input.len() => return seen,
             Step::Incomplete => {
-                if end == input.len() {
-                    return seen;
-                }
                 end = (end + piece).min(input.len());
                 continue;
             }
-            Step::Close => {
-                seen.push("close".to_string());
-                return seen;
-            }
+            Step::Close => return [seen, vec!["close".to_string()]].concat(),
             Step::Request { consumed, request, reply, skip } => {
                 seen.push(format!("{} {reply:?}", described(&request)));
                 start += consumed + usize::try_from(skip).expect("64 bits");
             }
             Step::StoreHeader { consumed, mut request, reply, value_bytes, trailer_bytes } => {
                 start += consumed;
-                let Some(value) = input.get(start..start + value_bytes as usize) else {
-                    return seen;
-                };
-                let trailer = input
-                    .get(start + value.len()..)
-                    .and_then(|rest| rest.get(..trailer_bytes as usize));
-                let Some(trailer) = trailer else { return seen };
+                let block =
+                    input.get(start..start + value_bytes as usize + usize::from(trailer_bytes));
+                let Some(block) = block else { return seen };
+                let (value, trailer) = block.split_at(value_bytes as usize);
                 if !decoder.trailer_is_valid(trailer) {
                     seen.push("a bad trailer".to_string());
                     return seen;
                 }
-                start += trailer.len();
-                start += value.len();
+                start += block.len();
                 if let Some(decoder) = decoder.with_options_of_value() {
                     let Some(options) = decoder.options_of_value(&input[start..], &context) else {
                         return seen;
@@ -78,18 +70,7 @@ pub(crate) fn asked(
                         }
                     }
                 }
-                // A value that is split off and one that arrived whole are the same store.
-                match &mut request.operation {
-                    Operation::Store(store) => store.value = Body::Bytes(value),
-                    Operation::Call(call) => {
-                        call.arguments.0 = scratch.alloc_slice_copy(&ValueOptions::with_value(
-                            call.arguments,
-                            Value::Whole(value),
-                        ));
-                    }
-                    other => panic!("a value for {other:?}"),
-                }
-                seen.push(format!("{} {reply:?}", described(&request)));
+                seen.push(format!("{} {reply:?}", described_with(request, value)));
             }
             Step::Transaction { consumed, command, reply } => {
                 seen.push(format!("{command:?} {reply:?}"));
@@ -110,6 +91,20 @@ pub(crate) fn asked(
         }
         assert!(start > before, "no progress at {start} of {end}");
     }
+}
+
+/// A value that is split off and one that arrived whole make the same request.
+fn described_with(request: Request<'_>, value: &[u8]) -> String {
+    let list;
+    let operation = match request.operation {
+        Operation::Store(store) => Operation::Store(Store { value: Body::Bytes(value), ..store }),
+        Operation::Call(call) => {
+            list = ValueOptions::with_value(call.arguments, Value::Whole(value));
+            Operation::Call(Call { arguments: Arguments(&list), ..call })
+        }
+        other => panic!("a value for {other:?}"),
+    };
+    described(&Request { operation, ..request })
 }
 
 fn described(request: &Request<'_>) -> String {
