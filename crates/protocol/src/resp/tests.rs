@@ -85,6 +85,15 @@ fn so_is_one_with_options_before_or_behind_it() {
 }
 
 #[test]
+fn a_long_word_before_a_value_is_not_copied_while_that_arrives() {
+    let input = command(&[b"SETEX", b"key", &[b'1'; 3000], &[b'v'; 3000]]);
+    let (scratch, hash_secret, limits) = (&Bump::new(), &HashSecret::of_seed(1), &limits());
+    let context = Context { limits, now: NOW, hash_secret, scratch };
+    assert!(matches!(RespDecoder::default().next(&input[..4000], &context), Step::Incomplete));
+    assert_eq!(scratch.allocated_bytes(), 0);
+}
+
+#[test]
 fn a_value_too_long_to_be_stored_costs_only_its_command() {
     let mut input = command(&[b"SET", b"key", &[b'v'; 5000]]);
     input.extend(command(&[b"GET", b"key"]));

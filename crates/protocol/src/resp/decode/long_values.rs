@@ -18,6 +18,8 @@ use ringlane_types::request::{Body, Operation, Request, Store, Value};
 
 /// A word without bytes, which stands in for the value.
 const NO_VALUE: &[u8] = b"$0\r\n\r\n";
+/// Longest word before a value, with its frame, that can be a time. It is copied whenever bytes arrive, until it is accepted.
+const TIME_BYTES_MAX: usize = 40;
 /// Bytes behind a value.
 const TRAILER_BYTES: u8 = 2;
 
@@ -69,6 +71,7 @@ impl RespDecoder {
         // What would be refused for another reason is decoded as a whole. The engine checks rights for a plain one.
         let is_sound = command.spec().accepts(count)
             && is_key(key)
+            && words.0.len() <= TIME_BYTES_MAX
             && context.limits.value_fits(value_bytes)
             && self.mode <= Mode::Pushes
             && (is_plain || self.limited_rights().is_none());
