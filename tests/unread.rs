@@ -373,6 +373,25 @@ fn many_who_never_read_the_same_values_do_not_block_long_reads() {
 }
 
 #[test]
+fn long_options_behind_long_values_wait_for_each_other() {
+    const CLIENTS: usize = 20;
+    let server = start(&["-m", "128", "--connection-memory", "8MiB"]);
+    let (new, other) = (value(0, 40_000), vec![b'o'; 7 * VALUE_BYTES]);
+    let all_there = std::sync::Barrier::new(CLIENTS);
+    std::thread::scope(|scope| {
+        for number in 0..CLIENTS {
+            let request = command(&[b"SET", number.to_string().as_bytes(), &new, b"IFEQ", &other]);
+            let (mut client, all_there) = (server.connect(), &all_there);
+            scope.spawn(move || {
+                all_there.wait();
+                client.send(&request);
+                assert_eq!(client.line(), "$-1");
+            });
+        }
+    });
+}
+
+#[test]
 fn whoever_leaves_while_its_value_waits_gives_up_its_place() {
     let server = start(&["-m", "128", "--connection-memory", "8MiB", "-I", "8m"]);
     let idle = server.stat("curr_connections");

@@ -172,9 +172,9 @@ impl Connection {
         self.input != Input::Flowing || self.life >= Life::Draining
     }
 
-    /// Whether a part of a request has arrived that is not a long value of its own.
+    /// Whether a part of a request has arrived that is not a long value of its own. It may be the options of one.
     pub(super) fn awaits_rest_of_line(&self) -> bool {
-        !self.pending.is_empty() && !self.is_stalled() && !self.session.is_receiving_value()
+        !self.pending.is_empty() && !self.is_stalled() && !self.session.is_amid_value()
     }
 
     /// Whether so much of a line has arrived that the rest needs connection memory.

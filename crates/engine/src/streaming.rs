@@ -73,6 +73,11 @@ impl Session {
         matches!(self.upcoming, Upcoming::Value(_))
     }
 
+    /// Whether bytes of it are missing, and not only options behind it.
+    pub fn is_amid_value(&self) -> bool {
+        self.value().is_some_and(|value| !value.is_complete())
+    }
+
     /// Whether memory for the item of an arriving value is still being allocated.
     pub fn is_awaiting_item(&self) -> bool {
         self.value().is_some_and(|value| matches!(value.target, Target::Awaited(_)))

@@ -112,7 +112,7 @@ impl CoreState {
     ) -> bool {
         let connection = self.connections.at(index);
         let waits = connection.lists.contains(List::AwaitingUploadRoom)
-            && connection.session.is_receiving_value();
+            && connection.session.buffered_value_bytes() > 0;
         if waits {
             connection.lists.leave(List::AwaitingUploadRoom);
             connection.input.release();
