@@ -392,6 +392,21 @@ fn long_options_behind_long_values_wait_for_each_other() {
 }
 
 #[test]
+fn the_ttl_of_a_long_value_of_redis_begins_when_it_has_arrived() {
+    let server = start(&["-m", "64"]);
+    let mut client = server.connect();
+    let request = command(&[&b"PSETEX"[..], b"key", b"1000000", &value(0, 40_000)]);
+    client.send(&request[..100]);
+    std::thread::sleep(Duration::from_millis(500));
+    let sent = std::time::Instant::now();
+    client.send(&[&request[100..], &command(&["PTTL", "key"])].concat());
+    assert_eq!(client.line(), "+OK");
+    let left: u128 = client.line()[1..].parse().expect("a number");
+    // The node's clock is read once in a turn.
+    assert!(left + sent.elapsed().as_millis() > 1_000_000 - 400, "{left} ms are left");
+}
+
+#[test]
 fn whoever_leaves_while_its_value_waits_gives_up_its_place() {
     let server = start(&["-m", "128", "--connection-memory", "8MiB", "-I", "8m"]);
     let idle = server.stat("curr_connections");

@@ -428,7 +428,8 @@ impl Engine {
                     self.show_step(&session.decoder, &input[at..], &reply.form, request.key);
                     at += consumed;
                     self.commands.call(&reply.form);
-                    self.begin_value(session, &request, &reply, (value_bytes, trailer_bytes));
+                    let lengths = (value_bytes, trailer_bytes);
+                    self.begin_value(session, &request, &reply, lengths, context.now);
                     let command = CommandId::of(&reply.form);
                     timing::tell_call(command, request.key, &session.pipeline, outbox);
                 }

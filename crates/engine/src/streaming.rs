@@ -19,7 +19,7 @@ use crate::transaction::locks::Locks;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{Allowed, Completion, Order};
-use ringlane_protocol::{Context, Reply};
+use ringlane_protocol::{Context, Reply, ReplyForm};
 use ringlane_shard::{Shard, StageRefusal, Staging};
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Consistency, Operation, Request, Span, Staged};
@@ -40,6 +40,8 @@ pub(crate) struct StreamingBody {
     /// Its place in the pipeline.
     sequence: u32,
     consistency: Consistency,
+    /// When its deadline was computed, if its TTL is to begin once the value has arrived, as in Redis.
+    ttl_since: Option<Instant>,
     target: Target,
     /// A part of the item is lent for a direct receive: see [`Engine::lend_target`].
     is_lent: bool,
@@ -162,6 +164,7 @@ impl Engine {
         request: &Request<'_>,
         reply: &Reply<'_>,
         (value_bytes, trailer_bytes): (u32, u8),
+        now: Instant,
     ) {
         let Operation::Store(store) = &request.operation else {
             unreachable!("only stores have a value");
@@ -191,6 +194,7 @@ impl Engine {
                 false => session.pipeline.reserve(reply),
             },
             consistency: reply.form.consistency(session.pipeline.consistency),
+            ttl_since: matches!(reply.form, ReplyForm::Resp(_)).then_some(now),
             target,
             is_lent: false,
             arrived: 0,
@@ -387,6 +391,10 @@ impl Engine {
         let mut request = codec::decode_request(request).expect(OWN);
         let Operation::Store(store) = &mut request.operation else { unreachable!("{OWN}") };
         store.value = value;
+        if let Some(since) = arrived.ttl_since.filter(|_| !store.deadline.is_never()) {
+            let due = Instant::from_millis(store.deadline.as_millis());
+            store.deadline = Deadline::at(due.after(now.since(since)));
+        }
         let owner = self.owner(&request);
         self.traffic.taken += 1;
         if owner != self.config.core {

@@ -34,7 +34,7 @@ impl Engine {
                 store.mode = chosen.mode;
                 // Otherwise it keeps the default.
                 if !chosen.deadline.is_never() {
-                    store.deadline = chosen.deadline;
+                    (store.deadline, arrived.ttl_since) = (chosen.deadline, None);
                 }
                 arrived.request = encoded(&request);
                 return self.store_value(session, arrived, now, out, outbox);
