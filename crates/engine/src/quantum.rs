@@ -38,6 +38,6 @@ impl Asked<'_> {
     /// Whether no other request is performed at once with it.
     #[inline]
     pub(crate) fn may_take_long(&self) -> bool {
-        matches!(&self.request.operation, Operation::Call(call) if !call.function.is_brief() && call.may_take_long())
+        matches!(&self.request.operation, Operation::Call(call) if call.may_take_long())
     }
 }

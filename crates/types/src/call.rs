@@ -34,9 +34,14 @@ impl<'b> Call<'b> {
 
     /// Whether it may take as long as hundreds of others: it looks at a whole value, or can create one of any
     /// length by an offset.
+    #[inline]
+    pub fn may_take_long(&self) -> bool {
+        !self.function.is_brief() && self.asks_for_much()
+    }
+
     #[cold]
     #[inline(never)]
-    pub fn may_take_long(&self) -> bool {
+    fn asks_for_much(&self) -> bool {
         const NEAR: i64 = 16 << 10;
         let offset = || { self.arguments }.next().and_then(integer);
         match self.function {
