@@ -1,8 +1,8 @@
 //! Commands on channels: what they ask, and how subscriptions are confirmed.
 
+use super::encode::number;
 use super::{RespCommand, RespForm};
 use crate::Output;
-use crate::line_buffer::LineBuffer;
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::ChannelKind;
 
@@ -82,12 +82,12 @@ pub fn encode_confirmation(
         Some(name) => bulk(name, out),
         None => out.bytes(if form.version3 { b"_\r\n" } else { b"$-1\r\n" }),
     }
-    number(b":", count, out);
+    number(b":", count as i64, out);
 }
 
 /// Writes how many have received a message.
 pub fn encode_receivers(count: u32, out: &mut dyn Output) {
-    number(b":", count as usize, out);
+    number(b":", count.into(), out);
 }
 
 /// Writes a message as pushed to a client that understands version 3, or only version 2, which has no
@@ -102,15 +102,7 @@ pub fn encode_push(push: &[u8], version3: bool, out: &mut dyn Output) {
 }
 
 fn bulk(bytes: &[u8], out: &mut dyn Output) {
-    number(b"$", bytes.len(), out);
+    number(b"$", bytes.len() as i64, out);
     out.bytes(bytes);
     out.bytes(b"\r\n");
-}
-
-fn number(kind: &[u8], number: usize, out: &mut dyn Output) {
-    let mut line = LineBuffer::<24>::new();
-    line.push(kind);
-    line.number(number as u64);
-    line.push(b"\r\n");
-    out.bytes(line.as_bytes());
 }

@@ -377,11 +377,7 @@ impl RespDecoder {
                 Err(only_for_subscribers(command))
             }
             Ok(command) => {
-                let (version3, database) = (self.is_version3(), self.database);
-                let consumed = end;
-                let call =
-                    Invocation { command, words, arguments, consumed, version3, database, context };
-                self.decode(call, input)
+                self.decode(self.invocation(command, words, arguments, end, context), input)
             }
         };
         outcome.unwrap_or_else(|refusal| Step::Answer {
@@ -389,6 +385,20 @@ impl RespDecoder {
             answer: error(&refusal, context),
             skip: 0,
         })
+    }
+
+    /// A command of this connection.
+    #[inline(always)]
+    fn invocation<'b, 'c>(
+        &self,
+        command: RespCommand,
+        words: Words,
+        arguments: Arguments<'b>,
+        consumed: usize,
+        context: &'c Context<'b>,
+    ) -> Invocation<'b, 'c> {
+        let (version3, database) = (self.is_version3(), self.database);
+        Invocation { command, words, arguments, consumed, version3, database, context }
     }
 
     /// Whether a command is too long to be looked at or kept at once.
@@ -498,6 +508,18 @@ fn request<'b>(
     consumed: usize,
     context: &Context<'b>,
 ) -> Step<'b> {
+    let (request, reply) = with_reply(key, operation, form, context);
+    Step::request(consumed, request, reply)
+}
+
+/// A request for a key of the first database, and how it is answered.
+#[inline(always)]
+fn with_reply<'b>(
+    key: &'b [u8],
+    operation: Operation<'b>,
+    form: RespForm,
+    context: &Context<'b>,
+) -> (Request<'b>, Reply<'b>) {
     let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
-    Step::request(consumed, request, Reply::plain(ReplyForm::Resp(form)))
+    (request, Reply::plain(ReplyForm::Resp(form)))
 }

@@ -62,7 +62,7 @@ fn bulk(hit: &Hit<'_>, out: &mut impl Output) {
 
 /// Writes a line with a number. Those of one or two digits have a length that is known, and so need no call.
 #[inline(always)]
-pub(super) fn number(&[kind]: &[u8; 1], number: i64, out: &mut impl Output) {
+pub(super) fn number(&[kind]: &[u8; 1], number: i64, out: &mut (impl Output + ?Sized)) {
     match u8::try_from(number) {
         Ok(ones @ ..10) => out.bytes(&[kind, b'0' + ones, b'\r', b'\n']),
         Ok(both @ ..100) => out.bytes(&[kind, b'0' + both / 10, b'0' + both % 10, b'\r', b'\n']),
@@ -71,7 +71,7 @@ pub(super) fn number(&[kind]: &[u8; 1], number: i64, out: &mut impl Output) {
 }
 
 #[inline(never)]
-fn long_number(kind: u8, number: i64, out: &mut impl Output) {
+fn long_number(kind: u8, number: i64, out: &mut (impl Output + ?Sized)) {
     let mut line = LineBuffer::<24>::new();
     line.push(&[kind]);
     line.number(number);

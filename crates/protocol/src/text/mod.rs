@@ -75,8 +75,8 @@ pub struct TextDecoder {
 impl TextDecoder {
     /// Takes the next step from `input`. After [`Step::Incomplete`] the caller passes the same
     /// bytes followed by more.
-    #[inline]
-    pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+    #[cfg(test)]
+    fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         self.next_plain(input, context, Step::request)
             .unwrap_or_else(|| self.next_other(input, context))
     }

@@ -101,10 +101,15 @@ impl<'b> Invocation<'b, '_> {
 
 /// An error, in the turn's scratch memory.
 pub(super) fn error<'b>(refusal: &str, context: &Context<'b>) -> Answer<'b> {
+    Answer::Bytes(error_line(refusal, context))
+}
+
+/// The bytes of such an error.
+pub(super) fn error_line<'b>(refusal: &str, context: &Context<'b>) -> &'b [u8] {
     // Clients' words may be in it.
     let line: Vec<u8> =
         refusal.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }).collect();
-    Answer::Bytes(context.scratch.alloc_slice_copy(&[b"-", &line[..], b"\r\n"].concat()))
+    context.scratch.alloc_slice_copy(&[b"-", &line[..], b"\r\n"].concat())
 }
 
 /// A command that holds up others for too long if it is performed at once.

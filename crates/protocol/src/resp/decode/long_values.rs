@@ -6,15 +6,14 @@
 
 use super::arrival::{Words, is_set_value, word_end};
 use super::channels::only_for_subscribers;
-use super::invocation::{Invocation, KEY_LENGTH, error};
-use super::{Facts, Mode, RespDecoder, is_key, stored};
+use super::invocation::{KEY_LENGTH, error, error_line};
+use super::{Facts, Mode, RespDecoder, is_key, stored, with_reply};
 use crate::resp::RespCommand;
 use crate::resp::options::Refusal;
-use crate::{Answer, Context, Reply, ReplyForm, Step};
+use crate::{Answer, Context, Step};
 use ringlane_types::call::{Arguments, bulk_length};
 use ringlane_types::data::DataWriter;
-use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Body, Operation, Request, Store, Value};
+use ringlane_types::request::{Body, Operation, Store, Value};
 
 /// A word without bytes, which stands in for the value.
 const NO_VALUE: &[u8] = b"$0\r\n\r\n";
@@ -80,7 +79,7 @@ impl RespDecoder {
             return None;
         }
         let operation = self.operation_of(command, [words.0, NO_VALUE], context).ok()?;
-        let (request, reply) = self.take_header(command, key, operation, context);
+        let (request, reply) = with_reply(key, operation, self.begin(command), context);
         self.facts.set_words_behind(left - 1);
         let value_bytes = value_bytes as u32;
         Some(Step::StoreHeader {
@@ -114,20 +113,8 @@ impl RespDecoder {
         }
         let operation =
             Operation::Store(Store { value: Body::Refused(value_bytes as u64), ..stored(b"") });
-        let (request, reply) = self.take_header(RespCommand::Set, key, operation, context);
+        let (request, reply) = with_reply(key, operation, self.begin(RespCommand::Set), context);
         Some(Step::Request { consumed, request, reply, skip })
-    }
-
-    fn take_header<'b>(
-        &mut self,
-        command: RespCommand,
-        key: &'b [u8],
-        operation: Operation<'b>,
-        context: &Context<'b>,
-    ) -> (Request<'b>, Reply<'b>) {
-        let form = self.begin(command);
-        let hash = KeyHash::of(key, context.hash_secret);
-        (Request { key, hash, operation }, Reply::plain(ReplyForm::Resp(form)))
     }
 
     /// What `command` does with the arguments behind its key, which are in two parts.
@@ -140,10 +127,7 @@ impl RespDecoder {
         let list = context.scratch.alloc_slice_fill_copy(first.len() + second.len(), 0);
         list[..first.len()].copy_from_slice(first);
         list[first.len()..].copy_from_slice(second);
-        let (version3, database) = (self.is_version3(), self.database);
-        let (words, arguments) = (Words::default(), Arguments(list));
-        Invocation { command, words, arguments, consumed: 0, version3, database, context }
-            .on_string()
+        self.invocation(command, Words::default(), Arguments(list), 0, context).on_string()
     }
 
     /// Whether options follow the long value that is arriving.
@@ -167,10 +151,7 @@ impl RespDecoder {
                 (0, Err(refusal))
             }
         };
-        let operation = operation.map_err(|refusal| match error(&refusal, context) {
-            Answer::Bytes(line) => line,
-            Answer::Silence => unreachable!("an error has words"),
-        });
+        let operation = operation.map_err(|refusal| error_line(&refusal, context));
         Some(ValueOptions { consumed, operation })
     }
 

@@ -6,13 +6,11 @@
 //! ways refuse nothing, and only have to agree with that one.
 
 use super::arrival::{Arrival, Words};
-use super::invocation::Invocation;
-use super::{Facts, Mode, RespDecoder, is_key, request, stored};
+use super::{Facts, Mode, RespDecoder, is_key, request, stored, with_reply};
 use crate::resp::{RESP_COMMANDS, RespCommand, RespForm};
-use crate::{Context, Reply, ReplyForm, Step, TakeRequest};
+use crate::{Context, Step, TakeRequest};
 use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Get, Operation, Request};
+use ringlane_types::request::{Get, Operation};
 
 /// What makes the operation of a command.
 #[derive(Clone, Copy)]
@@ -21,9 +19,9 @@ enum Way {
     Function(Function),
     /// [`RespCommand::on_each_key`], if it has only one.
     EachKey,
-    /// [`Invocation::on_key`].
+    /// [`on_key`](super::Invocation::on_key).
     Key,
-    /// [`Invocation::on_string`].
+    /// [`on_string`](super::Invocation::on_string).
     String,
 }
 
@@ -191,20 +189,15 @@ impl RespDecoder {
                 if !context.limits.value_fits(value.len()) {
                     return None;
                 }
-                let (form, hash) =
-                    (self.begin(RespCommand::Set), KeyHash::of(key, context.hash_secret));
-                let request = Request { key, hash, operation: Operation::Store(stored(value)) };
-                return Some(take(
-                    input.len() - words.0.len(),
-                    request,
-                    Reply::plain(ReplyForm::Resp(form)),
-                ));
+                let (operation, form) =
+                    (Operation::Store(stored(value)), self.begin(RespCommand::Set));
+                let (request, reply) = with_reply(key, operation, form, context);
+                return Some(take(input.len() - words.0.len(), request, reply));
             }
             (key, self.begin(RespCommand::Get), input.len() - words.0.len())
         };
-        let hash = KeyHash::of(key, context.hash_secret);
-        let request = Request { key, hash, operation: Operation::Get(Get::default()) };
-        Some(take(consumed, request, Reply::plain(ReplyForm::Resp(form))))
+        let (request, reply) = with_reply(key, Operation::Get(Get::default()), form, context);
+        Some(take(consumed, request, reply))
     }
 
     /// The next step, if [`RespDecoder::next_plain`] has none.
@@ -222,15 +215,8 @@ impl RespDecoder {
             }) = recognise(input)
             && consumed <= context.limits.command_bytes_max()
         {
-            let mut call = Invocation {
-                command,
-                words: Words { count: words, unfit: 0 },
-                arguments,
-                consumed,
-                version3: self.is_version3(),
-                database: self.database,
-                context,
-            };
+            let counted = Words { count: words, unfit: 0 };
+            let mut call = self.invocation(command, counted, arguments, consumed, context);
             let operation = match way {
                 Way::Function(function) => {
                     let operation = Operation::Call(Call::new(function, arguments));
