@@ -132,8 +132,8 @@ pub(super) fn write_u32(memory: &mut [u8], at: usize, value: u32) {
     memory[at..at + 4].copy_from_slice(&value.to_le_bytes());
 }
 
-/// Whether two keys of one length are equal. For the usual lengths two words say so, which may overlap: a call of
-/// `memcmp` takes three times as long.
+/// Whether two keys of one length are equal. For the usual lengths two words say so, which may overlap, and save
+/// the call of `memcmp`.
 #[inline(always)]
 fn are_same(one: &[u8], other: &[u8]) -> bool {
     #[inline(always)]
