@@ -176,6 +176,13 @@ class Client:
             answer += more
         return answer
 
+    def await_items(self):
+        """A node that takes long to load its items refuses requests meanwhile."""
+        deadline = time.monotonic() + 60
+        while self.ask(b"get absent\r\n", b"\r\n") == b"SERVER_ERROR loading\r\n":
+            assert time.monotonic() < deadline, "the node is still loading"
+            time.sleep(0.05)
+
     def set_and_get(self, key, value):
         line = b"set %s 5 0 %d\r\n%s\r\n" % (key, len(value), value)
         assert self.ask(line, b"\r\n") == b"STORED\r\n"
@@ -271,6 +278,7 @@ def exercise_snapshots(start, directory):
         server = start("-p", port, "-m", 64, "--snapshot-dir", f"{directory}/snapshots", "--snapshot-keep", 1,
                        "--log-dir", f"{directory}/log", "--fsync", "always")
         client = Client(("127.0.0.1", port))
+        client.await_items()
         assert (b"VALUE" in client.ask(b"get kept\r\n")) != is_first
         client.set_and_get(b"kept", b"v" * 300_000)
         assert Client(("127.0.0.1", port)).ask(b"*1\r\n$4\r\nSAVE\r\n", b"\r\n") == b"+OK\r\n"
