@@ -23,7 +23,7 @@ else
     advise "cores of two NUMA nodes share no cache: one Ringlane per NUMA node, each with its own --cpus and port, avoids traffic between them"
 fi
 because "balancing unmaps pages to see which CPU touches them; a pinned core only finds its own, so every such fault is wasted" \
-    "no stalls from hinting faults. GitLab traced a saturated Redis main thread to them (infrastructure issue 1889)"
+    "no stalls from hinting faults, which can saturate a core"
 want /proc/sys/kernel/numa_balancing 0
 because "with zone_reclaim_mode a core reclaims pages of its node before it uses a page of another" \
     "no pauses for reclaim while another node has free memory"
