@@ -1,0 +1,64 @@
+//! The public items of the crates `ringlane` and `ringlane-client`, as source that must compile.
+//!
+//! A compile error in an included file names an item that a released program may use. Restore the
+//! item, with a re-export or a deprecated alias if it has moved.
+
+#![allow(dead_code, deprecated, unreachable_code, unused_imports, unused_parens, clippy::all)]
+
+/// The types of internal crates that occur in recorded signatures. Their paths are not promised:
+/// when one of them moves or is renamed, update its line here.
+mod internal {
+    pub use ringlane_cluster::breaker::BreakerState;
+    pub use ringlane_cluster::coordinator::{
+        Census, ClientRef, CoordinatorCounters, CoordinatorSettings,
+    };
+    pub use ringlane_cluster::dialler::LinkId;
+    pub use ringlane_cluster::flushed::Flushed;
+    pub use ringlane_cluster::governor::{Departure, KeyRates, MemberStatus};
+    pub use ringlane_cluster::governor_notice::{GovernorNotice, Replicated};
+    pub use ringlane_cluster::hints::HintCounters;
+    pub use ringlane_cluster::hot_keys::HotKey;
+    pub use ringlane_cluster::identity::{Boot, NodeKey};
+    pub use ringlane_cluster::keys::{AuthKey, RotationRound};
+    pub use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+    pub use ringlane_cluster::membership::{Health, MembershipSettings, Terms};
+    pub use ringlane_cluster::message::{WaitNote, Waiter};
+    pub use ringlane_cluster::peers::BreakerCounters;
+    pub use ringlane_cluster::quorum::Replication;
+    pub use ringlane_cluster::record::RetentionTimes;
+    pub use ringlane_engine::cluster::{CensusAsker, PeerOutbox};
+    pub use ringlane_engine::{Engine, PrefixCounters, Survey, TimedCalls, Transaction};
+    pub use ringlane_protocol::admin_command::{Classes, MemcachedKnobs};
+    pub use ringlane_protocol::command_stats::{CommandId, CommandStats};
+    pub use ringlane_protocol::compact::topology::HotRoute;
+    pub use ringlane_protocol::resp::{ClientAction, ClientFilter, StallQuery};
+    pub use ringlane_protocol::text::Dump;
+    pub use ringlane_protocol::{Limits, Protocols};
+    pub use ringlane_pubsub::{ChangedKey, ChangedKeys, MessageCounters, PubSubLimits};
+    pub use ringlane_ring::{Point, Ring, RingHash, RingParameters};
+    pub use ringlane_scripts::ScriptCounts;
+    pub use ringlane_shard::counters::Counters;
+    pub use ringlane_shard::{
+        ClassStats, Eviction, Gauges, LfuConfig, ReassignOutcome, ScanCursor, ShardConfig,
+        Thresholds, UsageByType,
+    };
+    pub use ringlane_snapshot::{SavedRecord, SnapshotCompression, SnapshotManifest};
+    pub use ringlane_types::ValueType;
+    pub use ringlane_types::call::{Arguments, Function};
+    pub use ringlane_types::channel::{ChannelKind, Publication};
+    pub use ringlane_types::data::DataWriter;
+    pub use ringlane_types::hash::HashSecret;
+    pub use ringlane_types::key::{Database, Databases, KeyBuf};
+    pub use ringlane_types::key_event::KeyspaceEvents;
+    pub use ringlane_types::request::{Allowance, Consistency, ItemRef, Request, Response};
+    pub use ringlane_types::time::Instant;
+    pub use ringlane_types::users::{Credentials, Users};
+}
+
+/// Stands for any value of a type. The recorded code is never executed.
+fn any<T>() -> T {
+    unreachable!()
+}
+
+include!("../data/compat/180dc55/ringlane.rs.in");
+include!("../data/compat/180dc55/ringlane_client.rs.in");
