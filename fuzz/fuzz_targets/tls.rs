@@ -1,10 +1,6 @@
 #![no_main]
 //! A real client's records, cut and tampered with, through the server's TLS to its decoders.
 
-#[allow(dead_code, reason = "one certificate is enough")]
-#[path = "../../tests/support/authority.rs"]
-mod authority;
-
 #[allow(dead_code, reason = "there are no ports")]
 #[path = "../../src/config"]
 mod config {

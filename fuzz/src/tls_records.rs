@@ -5,11 +5,11 @@
 use std::io::Write;
 use std::sync::{Arc, LazyLock};
 
+use ringlane_harness::authority::Authority;
 use rustls::{ALL_VERSIONS, ClientConfig, ClientConnection};
 
 use super::layer::{Layer, ReceiveOutcome, Steps};
 use super::tls::Tls;
-use crate::authority::Authority;
 use crate::config::tls::{CertificateFiles, TlsConfig};
 
 const HELD_BYTES_MAX: usize = 64 << 10;

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, wait_for};
+
 use crate::THREE_COPIES;
-use crate::live::Client;
-use crate::nodes::{Cluster, Node, wait_for};
 use crate::restarts::{Disks, strict};
 use crate::transactions::{Ending, say};
 
@@ -72,7 +73,7 @@ fn copied(cluster: &Cluster) -> u64 {
 
 #[test]
 fn all_replicas_hold_the_same_and_none_is_sent_a_large_collection() {
-    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(3, &THREE_COPIES);
     let mut clients: Vec<_> = cluster.up().map(Node::client).collect();
     for (name, count) in [("small", 20), ("large", 1500)] {
         fill(&mut clients[0], name, 0..count);
@@ -99,7 +100,7 @@ fn all_replicas_hold_the_same_and_none_is_sent_a_large_collection() {
 
 #[test]
 fn a_scan_shows_each_member_whichever_node_each_step_is_sent_to() {
-    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(4, &THREE_COPIES);
     let mut clients: Vec<_> = cluster.up().map(Node::client).collect();
     fill(&mut clients[0], "a", 0..2000);
     let (mut cursor, mut found) = (String::from("0"), std::collections::BTreeSet::new());
@@ -117,7 +118,7 @@ fn a_scan_shows_each_member_whichever_node_each_step_is_sent_to() {
 #[test]
 fn a_transaction_that_is_refused_leaves_large_collections_as_they_were() {
     let flags = [&THREE_COPIES[..], &["--max-item-size", "128k"]].concat();
-    let Some(cluster) = Cluster::form(3, &flags) else { return };
+    let cluster = Cluster::form(3, &flags);
     let mut client = cluster.nodes[0].client();
     fill(&mut client, "a", 0..2000);
     let expected = contents(&mut client, "a");
@@ -156,7 +157,7 @@ fn work(client: &mut Client, first: usize, is_over: &AtomicBool) -> (VecDeque<St
 #[test]
 fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
     const LENGTH: usize = 10_000;
-    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
     let (mut client, is_over) = (cluster.nodes[0].client(), AtomicBool::new(false));
     fill(&mut client, "q", 0..LENGTH);
     let others = contents(&mut client, "q").split_off(1);
@@ -169,7 +170,7 @@ fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
             cluster.wait_ready();
             assert!(cluster.nodes[at].figure("collections_copied") >= 4);
         }
-        cluster.grow().expect("it has started others");
+        cluster.grow();
         cluster.wait_ready();
         drop(end);
         working.join().expect("it has not failed")
@@ -188,7 +189,7 @@ fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
 #[test]
 fn what_programs_and_scripts_do_to_large_collections_is_on_all_replicas_and_in_their_copies() {
     let flags = [&THREE_COPIES[..], &["--scripts", "on"]].concat();
-    let Some(mut cluster) = Cluster::form(3, &flags) else { return };
+    let mut cluster = Cluster::form(3, &flags);
     let mut client = cluster.nodes[0].client();
     fill(&mut client, "a", 0..1000);
     let numbers = Vec::from_iter((0..500).map(|it| (it * 100_000).to_string())).join(" ");
@@ -234,7 +235,7 @@ fn what_programs_and_scripts_do_to_large_collections_is_on_all_replicas_and_in_t
 
 #[test]
 fn a_replica_that_was_stopped_has_the_commands_that_it_missed() {
-    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
     let mut client = cluster.nodes[0].client();
     fill(&mut client, "a", 0..1000);
     await_copies(&cluster, "a", &contents(&mut client, "a"));
@@ -256,7 +257,7 @@ fn collections_outlive_the_end_of_all_nodes_by_a_log_or_in_memory() {
         (Disks::new("collections"), logged),
         (Disks::in_memory("collections"), strict(&["--memory-dir"])),
     ] {
-        let Some(mut cluster) = disks.cluster(3, &flags) else { return };
+        let mut cluster = disks.cluster(3, &flags);
         let mut client = cluster.nodes[0].client();
         let mut expected = Vec::new();
         for (name, count) in [("small", 30), ("large", 1000)] {
@@ -271,7 +272,7 @@ fn collections_outlive_the_end_of_all_nodes_by_a_log_or_in_memory() {
             true => cluster.nodes.iter_mut().for_each(Node::kill),
             false => cluster.nodes.iter_mut().for_each(|node| _ = node.leave()),
         }
-        cluster.nodes.iter_mut().for_each(|node| _ = node.start());
+        cluster.nodes.iter_mut().for_each(Node::start);
         cluster.wait_ready();
         expected.iter().for_each(|(name, expected)| await_copies(&cluster, name, expected));
     }
@@ -279,7 +280,7 @@ fn collections_outlive_the_end_of_all_nodes_by_a_log_or_in_memory() {
 
 #[test]
 fn the_only_copy_of_a_collection_moves_to_a_node_that_joins_and_back() {
-    let Some(mut cluster) = Cluster::form(1, &["--leave-timeout", "1m"]) else { return };
+    let mut cluster = Cluster::form(1, &["--leave-timeout", "1m"]);
     let mut client = cluster.nodes[0].client();
     let names = Vec::from_iter((0..24).map(|it| it.to_string()));
     names
@@ -287,7 +288,7 @@ fn the_only_copy_of_a_collection_moves_to_a_node_that_joins_and_back() {
         .for_each(|name| fill(&mut client, name, 0..if name.len() == 1 { 20 } else { 400 }));
     let all = |client: &mut Client| Vec::from_iter(names.iter().map(|it| contents(client, it)));
     let expected = all(&mut client);
-    cluster.grow().expect("it has started another");
+    cluster.grow();
     cluster.wait_ready();
     assert!(all(&mut cluster.nodes[1].client()) == expected);
     names.iter().for_each(|name| stir(&mut client, name));
@@ -298,7 +299,7 @@ fn the_only_copy_of_a_collection_moves_to_a_node_that_joins_and_back() {
 
 #[test]
 fn fields_expire_on_all_replicas() {
-    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(3, &THREE_COPIES);
     let mut clients: Vec<_> = cluster.up().map(Node::client).collect();
     for (name, count) in [("small", 20), ("large", 1500)] {
         fill(&mut clients[0], name, 0..count);

@@ -3,9 +3,6 @@
 //! Every acknowledged step must be in the number that is there at the end, and no two may have led
 //! to the same. A step of which nobody said how it ended may be in it or not.
 
-// Each test binary uses its own part of this.
-#![allow(dead_code)]
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::load::{Talk, Trouble};
-use super::nodes::PATIENCE;
-use crate::live::Noise;
+use ringlane_harness::{Noise, PATIENCE};
+
+use crate::load::{Talk, Trouble};
 
 /// Pause between two steps of a client, which leaves the machine to the nodes.
 const PAUSE: Duration = Duration::from_micros(500);

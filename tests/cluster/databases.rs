@@ -1,13 +1,13 @@
 //! Databases of a cluster: one key in several of them, through any node, wherever it is kept.
 
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::resp::command;
+use ringlane_harness::{Client, wait_for};
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::{Opcode, Status};
 
 use crate::THREE_COPIES;
-use crate::compact;
-use crate::live::Client;
-use crate::live::resp::command;
-use crate::nodes::{Cluster, Node, wait_for};
+use crate::compact_protocol;
 
 const KEYS: usize = 40;
 /// The first, which memcached's protocols use, and others.
@@ -71,7 +71,7 @@ fn store(cluster: &Cluster) {
 #[test]
 fn every_database_works_through_every_node_and_a_flush_takes_one() {
     for flags in [&[][..], &THREE_COPIES, &PINNED] {
-        let Some(cluster) = Cluster::form(3, flags) else { return };
+        let cluster = Cluster::form(3, flags);
         store(&cluster);
         all_are_there(&cluster, &DATABASES);
         let mut memcached = cluster.nodes[1].client();
@@ -100,9 +100,9 @@ fn every_database_works_through_every_node_and_a_flush_takes_one() {
 #[test]
 fn all_databases_move_to_nodes_that_join_and_from_nodes_that_leave_or_die() {
     let flags = ["--leave-timeout", "20s", "--pinned-databases", "15"];
-    let Some(mut cluster) = Cluster::form(2, &flags) else { return };
+    let mut cluster = Cluster::form(2, &flags);
     store(&cluster);
-    cluster.grow().expect("a third node");
+    cluster.grow();
     all_are_there(&cluster, &DATABASES);
     cluster.wait_ready();
     all_are_there(&cluster, &DATABASES);
@@ -110,20 +110,21 @@ fn all_databases_move_to_nodes_that_join_and_from_nodes_that_leave_or_die() {
     cluster.wait_ready();
     all_are_there(&cluster, &DATABASES);
 
-    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
     cluster.nodes[1].kill();
     cluster.wait_state(1, "dead");
     // The third copies are hints until the node is back.
     store(&cluster);
-    assert!(cluster.nodes[1].start());
+    cluster.nodes[1].start();
     cluster.wait_ready();
     all_are_there(&cluster, &DATABASES);
 }
 
 #[test]
 fn the_compact_protocol_selects_databases_of_a_cluster() {
-    let Some(cluster) = Cluster::form(3, &[]) else { return };
-    let mut clients: Vec<compact::Client> = cluster.up().map(compact::Client::of).collect();
+    let cluster = Cluster::form(3, &[]);
+    let mut clients: Vec<compact_protocol::Client> =
+        cluster.up().map(compact_protocol::Client::of).collect();
     for database in DATABASES {
         let select = Frame { value: &[database], ..Frame::new(Opcode::Select, 1) };
         for client in &mut clients {
@@ -143,7 +144,7 @@ fn the_compact_protocol_selects_databases_of_a_cluster() {
 
 #[test]
 fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
-    let Some(cluster) = Cluster::form(3, &PINNED) else { return };
+    let cluster = Cluster::form(3, &PINNED);
     store(&cluster);
     let mut sizes = Vec::new();
     for node in cluster.up() {
@@ -165,5 +166,5 @@ fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
 
     let mut other = Node::new("other", Some(&cluster.nodes[0]), &["--pinned-databases", "5"]);
     other.start();
-    wait_for("the refusal", || cluster.nodes[0].said().contains("pinned databases differ"));
+    wait_for("the refusal", || cluster.nodes[0].log().contains("pinned databases differ"));
 }

@@ -4,9 +4,6 @@
 //! part of the value; so whatever a read answers tells which change it is from, and it must be one
 //! that may be in effect: the last acknowledged one, a later one, or one whose outcome nobody said.
 
-// Each test binary uses its own part of this.
-#![allow(dead_code)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,8 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::nodes::PATIENCE;
-use crate::live::Noise;
+use ringlane_harness::{Noise, PATIENCE};
 
 /// Longest wait of a client for an answer, above the nodes' own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);

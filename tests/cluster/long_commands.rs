@@ -2,10 +2,11 @@
 
 use std::io::Read;
 
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::resp::command;
+use ringlane_harness::{Client, wait_for};
+
 use crate::THREE_COPIES;
-use crate::live::Client;
-use crate::live::resp::command;
-use crate::nodes::{Cluster, Node, wait_for};
 use crate::restarts::{Disks, strict};
 use crate::transactions::say;
 
@@ -37,12 +38,12 @@ fn sorted(mut all: Vec<String>) -> Vec<String> {
 fn clusters() -> impl Iterator<Item = Cluster> {
     let flags = |copies: &[&'static str]| [copies, &["--cpus", "0,0"]].concat();
     let kinds = [(3, flags(&[])), (4, flags(&THREE_COPIES))];
-    kinds.into_iter().filter_map(|(count, flags)| Cluster::form(count, &flags))
+    kinds.into_iter().map(|(count, flags)| Cluster::form(count, &flags))
 }
 
 #[test]
 fn long_trims_of_a_stream_reach_every_replica() {
-    let Some(cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(3, &THREE_COPIES);
     let mut client = cluster.nodes[0].client();
     for id in 1..=COUNT {
         ask(&mut client, &format!("XADD log {id} field {}", element(id)));
@@ -102,7 +103,7 @@ fn begin_reading(cluster: &Cluster) -> (Vec<Client>, usize) {
 #[test]
 fn a_client_that_does_not_read_holds_up_nobody_and_gets_what_was_there() {
     let flags = [&THREE_COPIES[..], &["-m", "256"]].concat();
-    let Some(cluster) = Cluster::form(4, &flags) else { return };
+    let cluster = Cluster::form(4, &flags);
     let (clients, bytes) = begin_reading(&cluster);
     let mut writer = cluster.nodes[1].client();
     for change in ["LSET list -1 new", "LTRIM list 0 299", "RPUSH list new", "DEL list"] {
@@ -116,7 +117,7 @@ fn a_client_that_does_not_read_holds_up_nobody_and_gets_what_was_there() {
 
 #[test]
 fn a_client_is_closed_in_the_middle_of_an_answer_whose_node_dies() {
-    let Some(mut cluster) = Cluster::form(2, &["-m", "256"]) else { return };
+    let mut cluster = Cluster::form(2, &["-m", "256"]);
     let (mut clients, bytes) = begin_reading(&cluster);
     let has_it = |node: &Node| ask(&mut node.client(), "DBSIZE") == [":1"];
     let holder = cluster.nodes.iter().position(has_it).expect("one has the key");
@@ -180,7 +181,7 @@ fn searches_and_removals_have_no_limit() {
 fn long_removals_take_place_or_are_undone_with_their_transaction_or_script() {
     // An unoptimised build on a busy host takes seconds.
     let flags = [&THREE_COPIES[..], &["--scripts", "on", "--operation-timeout", "60s"]].concat();
-    let Some(cluster) = Cluster::form(3, &flags) else { return };
+    let cluster = Cluster::form(3, &flags);
     let mut client = cluster.nodes[0].client();
     fill(&mut client, "ZADD {a}ranking", MANY + 2, |it| format!("{it} m{it}"));
     fill(&mut client, "RPUSH {a}same", MANY, |_| "x".into());
@@ -207,13 +208,11 @@ fn long_removals_take_place_or_are_undone_with_their_transaction_or_script() {
 #[test]
 fn long_removals_are_replayed_from_the_log() {
     let disks = Disks::new("removals");
-    let Some(mut cluster) = disks.cluster(3, &strict(&["--log-dir", "--fsync", "always"])) else {
-        return;
-    };
+    let mut cluster = disks.cluster(3, &strict(&["--log-dir", "--fsync", "always"]));
     search_and_remove(&mut Vec::from_iter(cluster.up().map(Node::client)));
     await_what_is_left(&cluster);
     cluster.nodes.iter_mut().for_each(Node::kill);
-    cluster.nodes.iter_mut().for_each(|node| _ = node.start());
+    cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     await_what_is_left(&cluster);
 }

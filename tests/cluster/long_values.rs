@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, wait_for};
 use socket2::{Domain, Socket, Type};
 
 use crate::THREE_COPIES;
-use crate::live::Client;
-use crate::nodes::{Cluster, Node, wait_for};
 
 /// A value just below the default limit of items.
 const LONG: usize = (1 << 20) - 200;
@@ -109,7 +109,7 @@ impl Bystander {
 
 #[test]
 fn a_burst_of_long_values_is_answered_and_each_comes_once() {
-    let Some(cluster) = Cluster::form(3, &["-m", "256"]) else { return };
+    let cluster = Cluster::form(3, &["-m", "256"]);
     let keys = keys_of(&cluster, 1, 25);
     let (short, long) = keys.split_last().expect("some keys");
     let mut client = cluster.nodes[1].client();
@@ -190,7 +190,7 @@ fn leave_unread(cluster: &mut Cluster, keys: &[String]) {
 #[test]
 fn long_values_of_another_node_that_nobody_reads_are_not_piled_up() {
     let flags = ["-m", "64", "--connection-memory", "32MiB", "--link-queue", "4MiB"];
-    let Some(mut cluster) = Cluster::form(2, &flags) else { return };
+    let mut cluster = Cluster::form(2, &flags);
     let keys = keys_of(&cluster, 1, 8);
     leave_unread(&mut cluster, &keys);
 }
@@ -198,16 +198,14 @@ fn long_values_of_another_node_that_nobody_reads_are_not_piled_up() {
 #[test]
 fn replicated_long_values_that_nobody_reads_are_not_piled_up() {
     let flags = ["-m", "64", "--connection-memory", "32MiB", "--link-queue", "4MiB"];
-    let Some(mut cluster) = Cluster::form(3, &[&THREE_COPIES[..], &flags].concat()) else { return };
+    let mut cluster = Cluster::form(3, &[&THREE_COPIES[..], &flags].concat());
     let keys: Vec<String> = (0..8).map(|number| format!("long{number}")).collect();
     leave_unread(&mut cluster, &keys);
 }
 
 #[test]
 fn long_values_set_at_once_are_all_stored_on_three_nodes() {
-    let Some(cluster) = Cluster::form(3, &[&THREE_COPIES[..], &["-m", "256"]].concat()) else {
-        return;
-    };
+    let cluster = Cluster::form(3, &[&THREE_COPIES[..], &["-m", "256"]].concat());
     for count in [12, 48] {
         let keys: Vec<String> = (0..count).map(|number| format!("long{number}")).collect();
         let answers = at_once(&cluster.nodes[0], count, |client, at| {
@@ -250,9 +248,7 @@ fn keys_elsewhere(cluster: &Cluster, count: usize) -> Vec<String> {
 #[test]
 fn bursts_of_long_values_with_two_copies_are_stored_and_answered() {
     let replication = ["--replicas", "2", "--write-quorum", "1", "--read-quorum", "1"];
-    let Some(cluster) = Cluster::form(3, &[&replication[..], &["-m", "256"]].concat()) else {
-        return;
-    };
+    let cluster = Cluster::form(3, &[&replication[..], &["-m", "256"]].concat());
     let keys = keys_elsewhere(&cluster, 24);
     for count in [12, 24] {
         let answers = at_once(&cluster.nodes[0], count, |client, at| {
@@ -290,7 +286,7 @@ fn a_hung_node_costs_bounded_memory_and_its_own_keys_only() {
     // Nobody takes it for dead meanwhile.
     let patience = ["--probe-period", "5s", "--dead-after", "60s", "--operation-timeout", "2s"];
     let bounds = ["--operation-memory", "16MiB", "--link-queue", "4MiB", "-m", "256"];
-    let Some(mut cluster) = Cluster::form(3, &[&patience[..], &bounds].concat()) else { return };
+    let mut cluster = Cluster::form(3, &[&patience[..], &bounds].concat());
     let keys = keys_of(&cluster, 1, 40);
     let others = keys_of(&cluster, 2, 1);
     let before = peak_mebibytes(&mut cluster.nodes[0]);
@@ -324,7 +320,7 @@ fn long_requests_wait_for_memory_at_their_coordinator_and_are_sent_once() {
     let first = Node::new("n0", None, &flags);
     let narrow = [&flags[..], &["--operation-memory", "1MiB"]].concat();
     let second = Node::new("n1", Some(&first), &narrow);
-    let Some(cluster) = Cluster::of(vec![first, second]) else { return };
+    let cluster = Cluster::of(vec![first, second]);
     let (ours, before) = (&cluster.nodes[0], cluster.nodes[0].figure("link_bytes_sent"));
     // The first replica coordinates these, and holds them until the other one has them.
     let answers = at_once(ours, COUNT, |client, at| {
@@ -348,7 +344,7 @@ fn long_requests_wait_for_memory_at_their_coordinator_and_are_sent_once() {
 fn a_set_waits_for_slow_replicas_as_long_as_it_is_told_to() {
     let quorums = ["--replicas", "2", "--write-quorum", "2", "--read-quorum", "1"];
     let patience = ["--probe-period", "5s", "--dead-after", "60s", "--operation-timeout", "20s"];
-    let Some(mut cluster) = Cluster::form(2, &[&quorums[..], &patience].concat()) else { return };
+    let mut cluster = Cluster::form(2, &[&quorums[..], &patience].concat());
     cluster.nodes[1].freeze();
     let (pid, woken) = (cluster.nodes[1].pid(), AtomicBool::new(false));
     let woken = &woken;
@@ -356,7 +352,7 @@ fn a_set_waits_for_slow_replicas_as_long_as_it_is_told_to() {
         scope.spawn(|| {
             std::thread::sleep(Duration::from_secs(6));
             woken.store(true, Ordering::SeqCst);
-            Node::signal_process(pid, "CONT");
+            ringlane_harness::signal(pid, "CONT");
         });
         // Enough of them to open the circuit breaker.
         let answers = at_once(&cluster.nodes[0], 20, |client, at| {
@@ -372,7 +368,7 @@ fn a_set_waits_for_slow_replicas_as_long_as_it_is_told_to() {
 #[test]
 fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
     let patience = ["--probe-period", "5s", "--dead-after", "60s", "--operation-timeout", "2s"];
-    let Some(mut cluster) = Cluster::form(2, &patience) else { return };
+    let mut cluster = Cluster::form(2, &patience);
     let keys = keys_of(&cluster, 1, 20);
     cluster.nodes[1].freeze();
     let answers = at_once(&cluster.nodes[0], keys.len(), |client, at| {
@@ -380,7 +376,7 @@ fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
     });
     assert!(answers.iter().all(|answer| answer.starts_with("SERVER_ERROR ")), "{answers:?}");
     assert_eq!(cluster.nodes[0].figure("breakers_opened"), 1);
-    wait_for("the opening to be logged", || cluster.nodes[0].said().contains("pauses requests to"));
+    wait_for("the opening to be logged", || cluster.nodes[0].log().contains("pauses requests to"));
     // Nobody waits for it now, since it is not asked.
     let before = cluster.nodes[0].figure("forwarded");
     let mut client = cluster.nodes[0].client();
@@ -393,9 +389,7 @@ fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
     cluster.nodes[1].resume();
     // What it was asked before it answers now, and that is enough.
     wait_for("the breaker to close", || cluster.nodes[0].figure("breakers_closed") == 1);
-    wait_for("the closing to be logged", || {
-        cluster.nodes[0].said().contains("resumes requests to")
-    });
+    wait_for("the closing to be logged", || cluster.nodes[0].log().contains("resumes requests to"));
     for key in &keys {
         assert_eq!(get(&mut client, key), b"short");
     }
@@ -403,7 +397,7 @@ fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
 
 #[test]
 fn nothing_overtakes_a_long_value_on_its_way_to_the_only_copy() {
-    let Some(cluster) = Cluster::form(2, &[]) else { return };
+    let cluster = Cluster::form(2, &[]);
     let (mut client, value) = (cluster.nodes[0].client(), "v".repeat(100_000));
     for key in 0..40 {
         let long = format!("ms {key} 100000\r\n{value}\r\n");

@@ -5,9 +5,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::{loopback, wait_for};
+
 use crate::THREE_COPIES;
 use crate::load::{Load, Plan};
-use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
 
 const PLAN: Plan = Plan { clients: 4, keys: 60, may_miss: false };
 
@@ -19,14 +21,14 @@ const AGAIN_AFTER: Duration = Duration::from_secs(4);
 const TROUBLE_MAX: Duration = Duration::from_secs(3);
 
 fn a_node_leaves_and_takes_nothing_with_it(name: &str, flags: &[&str]) {
-    let Some(mut cluster) = Cluster::form(3, flags) else { return };
+    let mut cluster = Cluster::form(3, flags);
     let others = cluster.addresses()[..2].to_vec();
     let load = Load::start(name, &others, PLAN);
     load.run_for_requests(1000);
     let left = Instant::now();
     let (status, after) = cluster.nodes[2].leave();
     println!("left after {after:?}");
-    let said = cluster.nodes[2].said();
+    let said = cluster.nodes[2].log();
     assert_eq!(status.code(), Some(0), "{said}");
     assert!(after < LEAVE_MAX, "left after {after:?}");
     assert!(said.contains("everything they needed"), "{said}");
@@ -48,9 +50,9 @@ fn a_node_hands_over_its_keys_before_it_leaves() {
 
 #[test]
 fn a_leaving_node_serves_its_own_clients_until_it_closes_them() {
-    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(3, &THREE_COPIES);
     let mut client = cluster.nodes[2].client();
-    Node::signal_process(cluster.nodes[2].pid(), "TERM");
+    ringlane_harness::signal(cluster.nodes[2].pid(), "TERM");
     let mut answers = Vec::new();
     while client.try_send(b"set key 0 0 1\r\nv\r\n")
         && let Some(answer) = client.line_if_open()
@@ -70,7 +72,7 @@ fn a_node_leaves_two_with_three_copies() {
 #[test]
 fn a_node_waits_for_others_as_long_as_it_is_told_to_and_not_after_a_second_signal() {
     let flags = ["--leave-timeout", "1h", "--rebalance-rate", "1MiB"];
-    let Some(mut cluster) = Cluster::form(2, &flags) else { return };
+    let mut cluster = Cluster::form(2, &flags);
     let mut client = cluster.nodes[0].client();
     let value = vec![b'v'; 100_000];
     (0..200).for_each(|number| client.store(&format!("large-{number}"), &value));
@@ -79,13 +81,13 @@ fn a_node_waits_for_others_as_long_as_it_is_told_to_and_not_after_a_second_signa
         let pid = leaving.pid();
         let again = scope.spawn(move || {
             std::thread::sleep(AGAIN_AFTER);
-            Node::signal_process(pid, "TERM");
+            ringlane_harness::signal(pid, "TERM");
         });
         let left = leaving.leave();
         again.join().expect("a signal was sent");
         left
     });
-    let said = cluster.nodes[1].said();
+    let said = cluster.nodes[1].log();
     assert_eq!(left.0.code(), Some(0), "{said}");
     assert!((AGAIN_AFTER..LEAVE_MAX * 2).contains(&left.1), "left after {:?}:\n{said}", left.1);
     assert!(said.contains("are lost (see --leave-timeout)"), "{said}");
@@ -105,7 +107,7 @@ fn nodes_that_name_only_each_other_form_a_cluster() {
         Node::new_at(places[own], &[], &format!("n{own}"), None, &flags)
     };
     let begun = Instant::now();
-    let Some(cluster) = Cluster::of((0..places.len()).map(node).collect()) else { return };
+    let cluster = Cluster::of((0..places.len()).map(node).collect());
     println!("formed after {:?}", begun.elapsed());
     let mut client = cluster.nodes[2].client();
     client.store("key", b"value");
@@ -113,12 +115,12 @@ fn nodes_that_name_only_each_other_form_a_cluster() {
 }
 
 fn a_fourth_node_takes_its_part(name: &str, flags: &[&str], share: std::ops::Range<f64>) {
-    let Some(mut cluster) = Cluster::form(3, flags) else { return };
+    let mut cluster = Cluster::form(3, flags);
     let plan = Plan { keys: 250, ..PLAN };
     let load = Load::start(name, &cluster.addresses(), plan);
     load.run_for_requests(500);
     let joined = Instant::now();
-    cluster.grow().expect("the others were started too");
+    cluster.grow();
     cluster.wait_ready();
     println!("joined and filled after {:?}", joined.elapsed());
     load.run_for_requests(500);
@@ -159,7 +161,7 @@ fn outsiders_are_refused_with_a_reason_and_the_cluster_goes_on() {
     let key = |path: &Path| ["--cluster-key-file".into(), path.to_str().expect("UTF-8").to_owned()];
     let (ours, theirs) = (key(&ours), key(&theirs));
     let own = [&*ours[0], &*ours[1]];
-    let Some(cluster) = Cluster::form(2, &own) else { return };
+    let cluster = Cluster::form(2, &own);
     let load = Load::start("outsiders", &cluster.addresses(), PLAN);
     let parameters = "differ";
     let outsiders: [(&str, Vec<&str>, &str); 4] = [
@@ -175,10 +177,10 @@ fn outsiders_are_refused_with_a_reason_and_the_cluster_goes_on() {
     for (id, flags, reason) in outsiders {
         let flags = [&["-t", "1", "-m", "64"][..], &flags].concat();
         let mut outsider = Node::new(id, cluster.nodes.first(), &flags);
-        assert!(outsider.start());
+        outsider.start();
         wait_for(&format!("{reason:?} about {id}"), || {
             let ip = outsider.address().ip().to_string();
-            let said = cluster.nodes[0].said();
+            let said = cluster.nodes[0].log();
             said.lines().any(|line| line.contains(&ip) && line.contains(reason))
         });
         assert_eq!(cluster.nodes[0].figure("members"), 2, "{id} was let in");

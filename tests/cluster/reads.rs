@@ -1,10 +1,10 @@
 //! Where reads go and what they demand: zones, hot keys, and the consistency of a connection.
 
 use crate::THREE_COPIES;
-use crate::live::Client;
-use crate::nodes::{Cluster, Node, wait_for};
-use crate::steering::shown;
+use crate::admin::shown;
 use crate::topology::hello;
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, http, resp, wait_for};
 use ringlane_protocol::compact::Topology;
 
 /// The replicas of `key` as `node` shows them.
@@ -28,13 +28,11 @@ fn replicas_are_in_different_zones_and_reads_stay_in_their_own() {
             ["-t", "1", "-m", "64", "--replicas", "2", "--write-quorum", "2", "--zone", zone];
         nodes.push(Node::new(id, nodes.first(), &flags));
     }
-    let Some(cluster) = Cluster::of(nodes) else { return };
+    let cluster = Cluster::of(nodes);
     let east = &cluster.nodes[0];
     assert_eq!(shown(east, &["status"]).lines().filter(|line| line.ends_with(" west")).count(), 2);
     let mut redis = east.client();
-    redis.send(
-        &[&["HELLO"][..], &["INFO", "server"], &["QUIT"]].map(crate::live::resp::command).concat(),
-    );
+    redis.send(&[&["HELLO"][..], &["INFO", "server"], &["QUIT"]].map(resp::command).concat());
     let told = String::from_utf8(redis.rest()).expect("text");
     assert!(
         told.contains("availability_zone\r\n$4\r\neast") && told.contains("zone:east"),
@@ -50,7 +48,7 @@ fn replicas_are_in_different_zones_and_reads_stay_in_their_own() {
 
 #[test]
 fn reads_through_a_node_without_a_copy_are_spread_over_the_replicas() {
-    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(4, &THREE_COPIES);
     let holders = replicas(&cluster.nodes[0], "key");
     let other = cluster.nodes.iter().position(|node| !holders.contains(&node.id)).expect("one");
     cluster.nodes[other].client().store("key", b"x");
@@ -68,7 +66,7 @@ fn read_often(client: &mut Client, key: &str, value: u32) {
 #[test]
 fn a_hot_key_is_leased_never_stale_and_told_to_clients() {
     let leases = ["--hot-key-threshold", "20", "--hot-key-lease", "1s"];
-    let Some(cluster) = Cluster::form(4, &[&THREE_COPIES[..], &leases].concat()) else { return };
+    let cluster = Cluster::form(4, &[&THREE_COPIES[..], &leases].concat());
     let mut clients: Vec<Client> = cluster.up().map(Node::client).collect();
     let mut value = 0;
     wait_for("leases on all nodes", || {
@@ -101,7 +99,7 @@ fn a_hot_key_is_leased_never_stale_and_told_to_clients() {
 
 #[test]
 fn a_connection_chooses_its_consistency_and_a_minority_marks_what_is_stale() {
-    let Some(mut cluster) = Cluster::form(3, &THREE_COPIES) else { return };
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
     let mut client = cluster.nodes[0].client();
     assert!(client.ask("consistency most").starts_with("CLIENT_ERROR use one, quorum"));
     assert_eq!(client.ask("consistency all"), "OK");
@@ -120,7 +118,7 @@ fn a_connection_chooses_its_consistency_and_a_minority_marks_what_is_stale() {
 
     let mut redis = cluster.nodes[0].client();
     let mut ask = |words: &[&str]| {
-        redis.send(&crate::live::resp::command(words));
+        redis.send(&resp::command(words));
         redis.line()
     };
     for undo in ["READWRITE", "RESET"] {
@@ -133,7 +131,7 @@ fn a_connection_chooses_its_consistency_and_a_minority_marks_what_is_stale() {
 #[test]
 fn a_stale_read_finds_the_one_replica_that_runs() {
     let patient = [&THREE_COPIES[..], &["--stale-reads", "--dead-after", "60s"]].concat();
-    let Some(mut cluster) = Cluster::form(4, &patient) else { return };
+    let mut cluster = Cluster::form(4, &patient);
     let mut client = cluster.nodes[0].client();
     client.ask("consistency all");
     (0..20).for_each(|key| client.store(&key.to_string(), b"x"));
@@ -145,7 +143,7 @@ fn a_stale_read_finds_the_one_replica_that_runs() {
 #[test]
 fn all_reads_may_be_stale_where_the_node_is_told_so() {
     let flags = ["--replicas", "2", "--write-quorum", "2", "--read-quorum", "2", "--stale-reads"];
-    let Some(mut cluster) = Cluster::form(2, &flags) else { return };
+    let mut cluster = Cluster::form(2, &flags);
     let mut client = cluster.nodes[0].client();
     client.store("key", b"x");
     cluster.nodes[1].freeze();
@@ -155,10 +153,10 @@ fn all_reads_may_be_stale_where_the_node_is_told_so() {
 
 #[test]
 fn a_batch_of_http_is_replicated_and_tells_of_each_operation() {
-    use crate::live::http::{ask, ask_json, batch};
+    use ringlane_harness::http::{ask, ask_json, batch};
     use serde_json::json;
     let flags = [&THREE_COPIES[..], &["--http-port", "8311"]].concat();
-    let Some(mut cluster) = Cluster::form(4, &flags) else { return };
+    let mut cluster = Cluster::form(4, &flags);
     let [mut one, mut other] = [0, 1].map(|node| {
         let socket = std::net::TcpStream::connect((cluster.nodes[node].address().ip(), 8311));
         Client::new(socket.expect("it listens"))
@@ -190,12 +188,12 @@ fn a_batch_of_http_is_replicated_and_tells_of_each_operation() {
 #[test]
 fn a_request_of_http_chooses_its_consistency_and_hears_of_replicas() {
     let flags = [&THREE_COPIES[..], &["--http-port", "8310"]].concat();
-    let Some(mut cluster) = Cluster::form(3, &flags) else { return };
+    let mut cluster = Cluster::form(3, &flags);
     let socket = std::net::TcpStream::connect((cluster.nodes[0].address().ip(), 8310));
     let mut client = Client::new(socket.expect("it listens"));
     let mut ask = |method: &str, consistency: &str| {
         let line = format!("{method} /cache/key?consistency={consistency}");
-        let answer = crate::live::http::ask(&mut client, &line, "", b"");
+        let answer = http::ask(&mut client, &line, "", b"");
         (
             answer.status,
             answer.number("Ringlane-Replicas"),

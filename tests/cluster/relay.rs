@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use crate::live::Noise;
-use crate::nodes::CLUSTER_PORT;
+use ringlane_harness::Noise;
+use ringlane_harness::cluster::CLUSTER_PORT;
 
 /// How often is looked whether something is due, or whether it is over.
 const LOOK_EVERY: Duration = Duration::from_millis(1);

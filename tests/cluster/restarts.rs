@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::{Server, loopback, require, wait_for};
+
 use crate::THREE_COPIES;
-use crate::deletions::{churn, each};
-use crate::live::Server;
-use crate::nodes::{CLUSTER_PORT, Cluster, Node, loopback, wait_for};
+use crate::tombstones::{churn, each};
 
 pub const KEYS: u32 = 600;
 /// Where the ledger of the first core begins in a file of memory.
@@ -50,12 +51,12 @@ impl Disks {
     }
 
     /// A cluster of such nodes that know of each other, which holds all keys.
-    pub fn cluster(&self, count: usize, flags: &[&str]) -> Option<Cluster> {
+    pub fn cluster(&self, count: usize, flags: &[&str]) -> Cluster {
         let all: Vec<_> = (0..count).map(|_| loopback()).collect();
         let nodes = (0..count).map(|at| self.node(&format!("n{at}"), all[at], &all, flags));
-        let cluster = Cluster::of(nodes.collect())?;
+        let cluster = Cluster::of(nodes.collect());
         set(&cluster.nodes[0], 0..KEYS, "old");
-        Some(cluster)
+        cluster
     }
 }
 
@@ -115,13 +116,13 @@ fn stop(cluster: &mut Cluster, at: usize) {
 }
 
 fn wait_until_said(node: &Node, words: &str) {
-    wait_for(words, || node.said().contains(words));
+    wait_for(words, || node.log().contains(words));
 }
 
 #[test]
 fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed() {
     let disks = Disks::new("returns");
-    let Some(mut cluster) = disks.cluster(3, &strict(&["--snapshot-dir"])) else { return };
+    let mut cluster = disks.cluster(3, &strict(&["--snapshot-dir"]));
     stop(&mut cluster, 2);
     change(&cluster.nodes[0]);
     cluster.nodes[2].start();
@@ -151,7 +152,7 @@ fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed()
 fn data_from_before_lost_tombstones_is_dropped() {
     let disks = Disks::new("outlived");
     let flags = strict(&["--snapshot-dir", "--tombstone-memory", "256KiB"]);
-    let Some(mut cluster) = disks.cluster(3, &flags) else { return };
+    let mut cluster = disks.cluster(3, &flags);
     stop(&mut cluster, 2);
     change(&cluster.nodes[0]);
     churn(&mut cluster.nodes[0].client(), 6000);
@@ -163,12 +164,12 @@ fn data_from_before_lost_tombstones_is_dropped() {
 #[test]
 fn data_of_another_cluster_is_dropped() {
     let disks = Disks::new("foreign");
-    let Some(mut former) = disks.cluster(1, &["--snapshot-dir"]) else { return };
+    let mut former = disks.cluster(1, &["--snapshot-dir"]);
     stop(&mut former, 0);
     let ip = loopback();
     let first = disks.node("first", ip, &[], &["--snapshot-dir"]);
     let second = disks.node("n0", loopback(), &[ip], &["--snapshot-dir"]);
-    let Some(mut cluster) = Cluster::of(vec![first]) else { return };
+    let mut cluster = Cluster::of(vec![first]);
     cluster.nodes.push(second);
     cluster.nodes[1].start();
     wait_until_said(&cluster.nodes[1], "it is of another cluster");
@@ -181,7 +182,7 @@ fn a_rolling_restart_keeps_the_only_copies_and_no_deleted_key() {
     let disks = Disks::new("rolling");
     // Without time to hand its keys over, a node has to find them in its snapshot.
     let flags = ["--snapshot-dir", "--leave-timeout", "1ms"];
-    let Some(mut cluster) = disks.cluster(3, &flags) else { return };
+    let mut cluster = disks.cluster(3, &flags);
     for at in 0..3 {
         stop(&mut cluster, at);
         if at == 1 {
@@ -197,17 +198,17 @@ fn a_rolling_restart_keeps_the_only_copies_and_no_deleted_key() {
 fn a_cluster_that_is_stopped_node_by_node_waits_for_its_data_and_has_it_all() {
     let disks = Disks::new("whole");
     let flags = strict(&["--snapshot-dir", "--leave-timeout", "8s"]);
-    let Some(mut cluster) = disks.cluster(5, &flags) else { return };
+    let mut cluster = disks.cluster(5, &flags);
     assert_eq!(cluster.nodes[0].client().ask("ms chosen 1 E77\r\nx"), "HD");
     (0..3).for_each(|at| stop(&mut cluster, at));
     change(&cluster.nodes[3]);
     (3..5).for_each(|at| stop(&mut cluster, at));
     // They are most of the nodes, and have missed the changes.
-    (0..3).for_each(|at| _ = cluster.nodes[at].start());
+    (0..3).for_each(|at| cluster.nodes[at].start());
     wait_for("them to wait", || {
-        cluster.up().any(|it| it.said().contains("n3, n4, which held data"))
+        cluster.up().any(|it| it.log().contains("n3, n4, which held data"))
     });
-    (3..5).for_each(|at| _ = cluster.nodes[at].start());
+    (3..5).for_each(|at| cluster.nodes[at].start());
     expect_changed(&cluster);
     assert_eq!(cluster.nodes[1].client().ask("mg chosen c"), "HD c77");
 }
@@ -215,13 +216,13 @@ fn a_cluster_that_is_stopped_node_by_node_waits_for_its_data_and_has_it_all() {
 #[test]
 fn nodes_that_are_killed_return_with_their_memory_and_no_deleted_key() {
     let memory = Disks::in_memory("killed");
-    let Some(mut cluster) = memory.cluster(3, &strict(&["--memory-dir"])) else { return };
+    let mut cluster = memory.cluster(3, &strict(&["--memory-dir"]));
     stop(&mut cluster, 2);
     change(&cluster.nodes[0]);
     // Only their tombstones tell the third one what is deleted.
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
-    cluster.nodes.iter_mut().for_each(|node| _ = node.start());
+    cluster.nodes.iter_mut().for_each(Node::start);
     expect_changed(&cluster);
     wait_until_said(&cluster.nodes[2], "took over");
 }
@@ -234,13 +235,13 @@ fn several_cores() -> &'static str {
 fn a_node_that_has_lost_a_core_does_not_stand_for_its_writes() {
     let memory = Disks::in_memory("caught");
     let flags = strict(&["--memory-dir", "-t", several_cores()]);
-    let Some(mut cluster) = memory.cluster(3, &flags) else { return };
+    let mut cluster = memory.cluster(3, &flags);
     stop(&mut cluster, 0);
     change(&cluster.nodes[1]);
     cluster.nodes[1].kill();
     stop(&mut cluster, 2);
     memory.catch("n1");
-    (0..2).for_each(|at| _ = cluster.nodes[at].start());
+    (0..2).for_each(|at| cluster.nodes[at].start());
     // Longer than they wait for one that they can do without.
     std::thread::sleep(Duration::from_secs(24));
     assert!(cluster.up().all(|it| it.view().get("epoch").is_none_or(|epoch| epoch == "0")));
@@ -280,11 +281,9 @@ fn wait_for_provenances(memory: &Disks, id: &str) {
 
 #[test]
 fn only_the_core_that_was_caught_loses_the_only_copies() {
-    if several_cores() == "1" {
-        return println!("skipped: it takes two CPUs");
-    }
+    require!(several_cores() != "1", "two CPUs");
     let memory = Disks::in_memory("one-core");
-    let Some(mut cluster) = memory.cluster(1, &["--memory-dir", "-t", "2"]) else { return };
+    let mut cluster = memory.cluster(1, &["--memory-dir", "-t", "2"]);
     delete(&cluster.nodes[0], 0..100);
     wait_for_provenances(&memory, "n0");
     stop(&mut cluster, 0);
@@ -303,13 +302,9 @@ fn only_the_core_that_was_caught_loses_the_only_copies() {
 
 #[test]
 fn a_core_that_was_caught_is_filled_before_it_answers_and_the_others_are_compared() {
-    if several_cores() == "1" {
-        return println!("skipped: it takes two CPUs");
-    }
+    require!(several_cores() != "1", "two CPUs");
     let memory = Disks::in_memory("filled");
-    let Some(mut cluster) = memory.cluster(3, &strict(&["--memory-dir", "-t", "2"])) else {
-        return;
-    };
+    let mut cluster = memory.cluster(3, &strict(&["--memory-dir", "-t", "2"]));
     wait_for_provenances(&memory, "n2");
     stop(&mut cluster, 2);
     memory.catch("n2");
@@ -324,7 +319,7 @@ fn a_core_that_was_caught_is_filled_before_it_answers_and_the_others_are_compare
 fn the_only_tombstones_are_lost_with_a_core_and_no_deleted_key_comes_back() {
     let memory = Disks::in_memory("buried");
     let flags = ["--memory-dir", "--leave-timeout", "1ms"];
-    let Some(mut cluster) = memory.cluster(3, &flags) else { return };
+    let mut cluster = memory.cluster(3, &flags);
     stop(&mut cluster, 0);
     delete(&cluster.nodes[1], 0..100);
     let (file, mut lineage) = (std::fs::File::open(memory.0.join("n1/memory")).unwrap(), [0; 8]);
@@ -351,7 +346,7 @@ fn wait_until_gone(cluster: &Cluster, keys: Range<u32>) {
 fn a_latecomer_that_has_lost_tombstones_has_the_older_data_flushed() {
     let disks = Disks::new("latecomer");
     let flags = ["--snapshot-dir", "--leave-timeout", "1ms", "--tombstone-memory", "256KiB"];
-    let Some(mut cluster) = disks.cluster(2, &flags) else { return };
+    let mut cluster = disks.cluster(2, &flags);
     stop(&mut cluster, 0);
     delete(&cluster.nodes[1], 0..100);
     churn(&mut cluster.nodes[1].client(), 6000);
@@ -366,7 +361,7 @@ fn a_latecomer_that_has_lost_tombstones_has_the_older_data_flushed() {
 #[test]
 fn a_node_that_has_lost_its_disk_and_starts_first_waits_for_the_data_of_the_others() {
     let disks = Disks::new("early");
-    let Some(mut cluster) = disks.cluster(2, &["--snapshot-dir"]) else { return };
+    let mut cluster = disks.cluster(2, &["--snapshot-dir"]);
     (0..2).for_each(|at| stop(&mut cluster, at));
     std::fs::remove_dir_all(disks.0.join("n0/snapshot-0000000001")).expect("it was saved");
     cluster.nodes[0].start();
@@ -380,7 +375,7 @@ fn a_node_that_has_lost_its_disk_and_starts_first_waits_for_the_data_of_the_othe
 fn what_a_standalone_process_has_logged_does_not_enter_the_cluster() {
     let disks = Disks::new("alone");
     let flags = strict(&["--log-dir", "--fsync", "always"]);
-    let Some(mut cluster) = disks.cluster(3, &flags) else { return };
+    let mut cluster = disks.cluster(3, &flags);
     change(&cluster.nodes[0]);
     cluster.nodes[2].kill();
     let directory = disks.0.join("n2");
@@ -400,7 +395,7 @@ fn tokens_survive_in_memory_and_too_many_have_the_last_snapshot_loaded() {
     let memory = Disks::in_memory("token");
     let flags =
         ["--memory-dir", "--snapshot-dir", "--tombstone-memory", "256KiB", "-t", several_cores()];
-    let Some(mut cluster) = memory.cluster(1, &flags) else { return };
+    let mut cluster = memory.cluster(1, &flags);
     assert_eq!(cluster.nodes[0].client().ask("ms chosen 1 E77\r\nx"), "HD");
     change(&cluster.nodes[0]);
     for (more, words) in [(0, "took over"), (8000, "nothing is taken from")] {
@@ -421,7 +416,7 @@ fn tokens_survive_in_memory_and_too_many_have_the_last_snapshot_loaded() {
 #[test]
 fn a_member_tells_its_clients_that_it_is_loading_and_joins_afterwards() {
     let disks = Disks::new("loading");
-    let Some(mut cluster) = disks.cluster(3, &strict(&["--snapshot-dir"])) else { return };
+    let mut cluster = disks.cluster(3, &strict(&["--snapshot-dir"]));
     stop(&mut cluster, 2);
     change(&cluster.nodes[0]);
     // A pipe in the place of the file, so that the load lasts as long as the test wants.
@@ -429,10 +424,10 @@ fn a_member_tells_its_clients_that_it_is_loading_and_joins_afterwards() {
     let bytes = std::fs::read(&path).expect("it was saved");
     std::fs::remove_file(&path).expect("it is ours");
     assert!(Command::new("mkfifo").arg(&path).status().expect("it is installed").success());
-    assert!(cluster.nodes[2].start());
+    cluster.nodes[2].start();
     assert_eq!(cluster.nodes[2].client().ask("get key:0"), "SERVER_ERROR loading");
     std::fs::write(&path, bytes).expect("the node reads it");
     wait_until_said(&cluster.nodes[2], "loaded");
     expect_changed(&cluster);
-    assert!(!cluster.nodes[2].said().contains("dropping"), "{}", cluster.nodes[2].said());
+    assert!(!cluster.nodes[2].log().contains("dropping"), "{}", cluster.nodes[2].log());
 }

@@ -2,8 +2,8 @@
 
 use std::net::TcpStream;
 
-use crate::live::{Client, http, resp};
-use crate::nodes::{Cluster, Node, wait_for};
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, http, resp, wait_for};
 
 fn patch(node: &Node, settings: &str) -> (u16, String) {
     let mut client = Client::new(TcpStream::connect(node.admin_address()).expect("it listens"));
@@ -14,7 +14,7 @@ fn patch(node: &Node, settings: &str) -> (u16, String) {
 #[test]
 fn the_members_agree_on_higher_quorums_and_take_them_back() {
     let flags = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
-    let Some(mut cluster) = Cluster::form(3, &flags) else { return };
+    let mut cluster = Cluster::form(3, &flags);
     let agreed = |cluster: &Cluster, write: u64| {
         wait_for("all to know", || cluster.up().all(|node| node.figure("write_quorum") == write));
     };
@@ -31,7 +31,7 @@ fn the_members_agree_on_higher_quorums_and_take_them_back() {
     cluster.nodes[2].kill();
     // The kernel closes the listeners of a ring some time after its process has ended.
     wait_for("its port to close", || TcpStream::connect(cluster.nodes[2].address()).is_err());
-    assert!(cluster.nodes[2].start(), "it starts with the flags that it had");
+    cluster.nodes[2].start();
     cluster.wait_ready();
     agreed(&cluster, 3);
     wait_for("a write on all three", || client.try_store("key", b"1") == "STORED");
@@ -49,7 +49,7 @@ fn the_members_agree_on_higher_quorums_and_take_them_back() {
 
 #[test]
 fn a_key_is_hot_by_the_threshold_of_the_moment() {
-    let Some(cluster) = Cluster::form(2, &["--hot-key-threshold", "1000000"]) else { return };
+    let cluster = Cluster::form(2, &["--hot-key-threshold", "1000000"]);
     let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].client());
     let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
     keys.iter().for_each(|key| client.store(key, b"v"));

@@ -3,11 +3,11 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::wait_for;
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::{NodeState, Opcode, Status, Topology};
 use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
-
-use crate::nodes::{Cluster, Node, wait_for};
 
 /// Sends one frame; the value of its answer.
 fn ask(stream: &mut TcpStream, frame: &Frame<'_>) -> Vec<u8> {
@@ -40,7 +40,7 @@ fn tells_all(node: &Node, count: usize) -> bool {
 
 #[test]
 fn every_key_asked_at_the_owner_that_hello_names_is_asked_once() {
-    let Some(mut cluster) = Cluster::form(3, &["--vnodes", "40"]) else { return };
+    let mut cluster = Cluster::form(3, &["--vnodes", "40"]);
     for node in cluster.up() {
         wait_for("HELLO to name all nodes", || tells_all(node, 3));
     }

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ringlane_harness::cluster::Cluster;
+use ringlane_harness::resp::command;
+use ringlane_harness::{Client, wait_for};
+
 use crate::THREE_COPIES;
-use crate::live::Client;
-use crate::live::resp::command;
-use crate::nodes::{Cluster, wait_for};
 
 const BANKS: usize = 8;
 
@@ -36,7 +37,7 @@ fn transfer(client: &mut Client, bank: usize) -> Option<(i64, i64)> {
 #[test]
 fn clients_of_all_nodes_see_each_transaction_whole_and_lose_none() {
     let flags = [&THREE_COPIES[..], &["--cpus", "0,0"]].concat();
-    let Some(cluster) = Cluster::form(4, &flags) else { return };
+    let cluster = Cluster::form(4, &flags);
     let clients: Vec<Client> = cluster.up().map(|node| node.client()).collect();
     let count = |mut client: Client| {
         let moved = (0..200).filter_map(|round| transfer(&mut client, round % BANKS));
@@ -55,7 +56,7 @@ fn clients_of_all_nodes_see_each_transaction_whole_and_lose_none() {
 
 #[test]
 fn a_write_through_another_node_spoils_a_watched_transaction() {
-    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(4, &THREE_COPIES);
     let (mut watcher, mut other) = (cluster.nodes[0].client(), cluster.nodes[3].client());
     for tag in 0..20 {
         let (key, beside) = (format!("{{{tag}}}key"), format!("{{{tag}}}beside"));
@@ -74,7 +75,7 @@ fn a_write_through_another_node_spoils_a_watched_transaction() {
 
 #[test]
 fn acknowledged_transactions_outlive_a_death_and_a_join() {
-    let Some(mut cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let mut cluster = Cluster::form(4, &THREE_COPIES);
     let (mut client, is_over) = (cluster.nodes[0].client(), AtomicBool::new(false));
     let work = || {
         let mut last = [(0, 0); BANKS];
@@ -90,7 +91,7 @@ fn acknowledged_transactions_outlive_a_death_and_a_join() {
         scope.spawn(work);
         // Also if this thread fails.
         let _end = Ending(&is_over);
-        cluster.grow().expect("it has started others");
+        cluster.grow();
         cluster.wait_ready();
         cluster.nodes[1].kill();
         cluster.wait_state(1, "dead");
@@ -111,7 +112,7 @@ impl Drop for Ending<'_> {
 #[test]
 fn keys_of_several_tags_are_performed_tag_by_tag_where_that_is_allowed() {
     let flags = [&THREE_COPIES[..], &["--cpus", "0,0", "--split-transactions"]].concat();
-    let Some(cluster) = Cluster::form(4, &flags) else { return };
+    let cluster = Cluster::form(4, &flags);
     let mut client = cluster.nodes[0].client();
     let value = |key: usize| key.to_string().repeat(if key % 100 == 7 { 50_000 } else { 1 });
     let both = |key| [format!("SET key{key} {}", value(key)), format!("GET key{key}")];
@@ -125,7 +126,7 @@ fn keys_of_several_tags_are_performed_tag_by_tag_where_that_is_allowed() {
 
 #[test]
 fn a_value_of_the_largest_size_reaches_all_nodes_alone_and_in_a_transaction() {
-    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(4, &THREE_COPIES);
     let (key, value) = ("k".repeat(200), "v".repeat(1 << 20));
     let (set, get) = (format!("SET {key} {value}"), format!("GET {key}"));
     let mut client = cluster.nodes[0].client();
@@ -140,7 +141,7 @@ fn a_value_of_the_largest_size_reaches_all_nodes_alone_and_in_a_transaction() {
 
 #[test]
 fn a_watched_key_that_comes_and_goes_through_another_node_has_changed() {
-    let Some(cluster) = Cluster::form(4, &THREE_COPIES) else { return };
+    let cluster = Cluster::form(4, &THREE_COPIES);
     let (mut watcher, mut other) = (cluster.nodes[0].client(), cluster.nodes[3].client());
     for round in 0..24 {
         let key = format!("{{{}}}key", round / 4);

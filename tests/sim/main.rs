@@ -20,6 +20,7 @@ mod agenda;
 mod checks;
 mod collections;
 mod disk;
+mod engine;
 mod journal;
 mod network;
 mod node;
@@ -193,10 +194,7 @@ fn a_transaction_that_replicas_apply_in_part_is_caught() {
 
 #[test]
 fn one_seed() {
-    let Some(seed) = setting("RINGLANE_SIM_SEED") else {
-        println!("SKIPPED: no RINGLANE_SIM_SEED given");
-        return;
-    };
+    let seed = setting("RINGLANE_SIM_SEED").unwrap_or(1);
     let mut options = match setting("RINGLANE_SIM_COLLECTIONS") {
         Some(2) => collections::with_long_elements(seed),
         Some(_) => collections::with_collections(seed),

@@ -1,4 +1,4 @@
-//! One rule each, as Redis 7 answers them; `tests/redis.rs` asks it.
+//! One rule each, as Redis 7 answers them; `tests/server/redis_protocol.rs` asks it.
 
 use super::*;
 use ringlane_types::call::{Arguments, BitOperation};

@@ -6,16 +6,12 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ringlane_harness::transcript::{Kind, Transcript};
+
 use super::scrambler::Scrambler;
 use crate::config::{Config, TransportKind};
 use crate::server::layer::{Layer, ReceiveOutcome, Steps};
 use crate::server::{StartedCores, host, listener, start_cores};
-
-#[expect(unreachable_pub, reason = "integration tests use it, too")]
-#[path = "../../../tests/transcripts/player.rs"]
-mod player;
-
-use player::{Kind, Transcript};
 
 /// Longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -159,7 +155,7 @@ fn relay(mut plain: TcpStream, mut client: Client) {
 /// All transcripts that need no options of the server.
 #[test]
 fn transcripts_read_the_same_through_a_layer() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/transcripts");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/memcached");
     let mut files: Vec<_> = std::fs::read_dir(folder)
         .expect("the transcripts are there")
         .map(|file| file.expect("a readable folder").path())

@@ -17,7 +17,7 @@ mod bodies;
 
 use bodies::Unfinished;
 
-/// This interface in OpenAPI's terms. `tests/http/description.rs` compares it with what a server does.
+/// This interface in OpenAPI's terms. `tests/server/http/description.rs` compares it with what a server does.
 const DESCRIPTION: &[u8] = include_bytes!("openapi.json");
 /// Most characters that are told of what is wrong with JSON, which may quote it.
 const COMPLAINT_CHARS_MAX: usize = 300;

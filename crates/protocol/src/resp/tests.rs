@@ -1,5 +1,5 @@
 //! What no conversation with a server shows: input in pieces, faulty input, and limits. What commands
-//! answer stands in `tests/redis`.
+//! answer stands in `tests/data/redis`.
 
 use super::{NOT_FIRST, NOT_LAST, RESP_COMMANDS, RespDecoder};
 use crate::pieces::{NOW, asked};

@@ -6,9 +6,6 @@ use rustls::{ALL_VERSIONS, ClientConnection};
 use super::*;
 use crate::config::tls::{CertificateFiles, TlsConfig};
 
-#[path = "../../../../tests/support/authority.rs"]
-mod authority;
-
 /// Both ends of a connection, and what each has been told.
 struct Pair {
     client: ClientConnection,
@@ -20,7 +17,7 @@ struct Pair {
 impl Pair {
     /// A client with one of [`ALL_VERSIONS`], whose records have at most this many bytes.
     fn new(version: usize, record_bytes: Option<usize>) -> Self {
-        let authority = authority::Authority::new();
+        let authority = ringlane_harness::authority::Authority::new();
         let file = authority.issue("node");
         let certificates = vec![CertificateFiles { chain: file.clone().into(), key: file.into() }];
         let acceptor = Acceptor::load(&TlsConfig { certificates, ..TlsConfig::default() }, None);

@@ -1,0 +1,48 @@
+//! The process harness of Ringlane's tests. This crate is internal and has no stable interface.
+//!
+//! [`Server`] starts one node and [`cluster::Cluster`] starts several. A node that does not start
+//! fails the test. Every process is killed when its value is dropped, and its log is printed if the
+//! test has failed. [`require!`] is the only way to skip a test.
+//!
+//! Ports, addresses and the locks of [`cpu`] are shared through files, so the harness works both
+//! when each test is a process (nextest) and when tests are threads (`cargo test`).
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `RINGLANE_BINARY` | The server to test, instead of the one that Cargo built. |
+//! | `RINGLANE_REQUIRE=all` | A missing requirement fails the test. |
+//! | `RINGLANE_FIGURES=shown` | Limits on time and memory are not checked (sanitizer builds). |
+
+pub mod authority;
+mod client;
+pub mod cluster;
+pub mod cpu;
+pub mod http;
+mod noise;
+mod paths;
+mod ports;
+mod process;
+pub mod reference;
+pub mod requirements;
+pub mod resp;
+mod server;
+pub mod steered_disk;
+pub mod strace;
+pub mod transcript;
+pub mod users;
+mod wait;
+
+pub use client::Client;
+pub use noise::Noise;
+pub use paths::{binary, private_file, repository, scratch_dir};
+pub use ports::{free_port, free_ports, loopback};
+pub use process::{Process, full_pipe, ringlane, ringlane_by, signal};
+pub use requirements::has_tool;
+pub use server::Server;
+pub use wait::{PATIENCE, wait_for};
+
+/// Whether tests check their limits on time and memory. `RINGLANE_FIGURES=shown` turns the checks
+/// off for instrumented builds, which need more of both.
+pub fn judges() -> bool {
+    std::env::var("RINGLANE_FIGURES").as_deref() != Ok("shown")
+}

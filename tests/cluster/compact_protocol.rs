@@ -1,0 +1,266 @@
+//! The compact binary protocol through any node, and how many replicas a request wants to hear from.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use ringlane_harness::PATIENCE;
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};
+use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, DETAILS, SUMMARY};
+use ringlane_protocol::compact::{Opcode, Status};
+use ringlane_types::request::Consistency;
+
+use crate::THREE_COPIES;
+
+const KEYS: usize = 30;
+
+/// What a node answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    status: Status,
+    /// Whether the request has further answers, and which entry this one is for.
+    place: (bool, Option<u32>),
+    version: Option<u64>,
+    ttl_millis: Option<u64>,
+    client_flags: u32,
+    pub value: Vec<u8>,
+    /// What stands in the place of the key.
+    key: Vec<u8>,
+    is_stale: bool,
+}
+
+pub struct Client {
+    stream: TcpStream,
+    received: Vec<u8>,
+}
+
+impl Client {
+    pub fn of(node: &Node) -> Self {
+        let stream = TcpStream::connect(node.address()).expect("the node takes clients");
+        stream.set_nodelay(true).expect("a TCP socket");
+        stream.set_read_timeout(Some(PATIENCE)).expect("above zero");
+        Self { stream, received: Vec::new() }
+    }
+
+    fn answer(&mut self) -> Answer {
+        loop {
+            if let Some((response, length)) =
+                ResponseFrame::decode(&self.received).expect("known codes")
+            {
+                let answer = Answer {
+                    key: response.key.to_vec(),
+                    is_stale: response.is_stale,
+                    status: response.status,
+                    place: (response.more, response.index),
+                    version: response.version,
+                    ttl_millis: response.ttl_millis,
+                    client_flags: response.client_flags,
+                    value: response.value.to_vec(),
+                };
+                self.received.drain(..length);
+                return answer;
+            }
+            let mut chunk = [0; 4096];
+            let bytes = self.stream.read(&mut chunk).expect("an answer in time");
+            assert!(bytes > 0, "closed instead of an answer");
+            self.received.extend_from_slice(&chunk[..bytes]);
+        }
+    }
+
+    fn ask(&mut self, frame: Frame<'_>) -> Answer {
+        let mut bytes = Vec::new();
+        frame.encode(&mut bytes);
+        self.stream.write_all(&bytes).expect("the node takes requests");
+        self.answer()
+    }
+
+    /// Asks and wants `status`.
+    pub fn demand(&mut self, status: Status, frame: Frame<'_>) -> Answer {
+        let answer = self.ask(frame);
+        let key = String::from_utf8_lossy(frame.key);
+        assert_eq!(answer.status, status, "{:?} {key}: {answer:?}", frame.opcode);
+        answer
+    }
+
+    /// Sends a request of several entries.
+    fn send_entries(&mut self, frame: &Frame<'_>, entries: &[Frame<'_>]) {
+        let mut bytes = Vec::new();
+        let mut writer = EntryWriter::new(frame, &mut bytes);
+        for entry in entries {
+            match frame.opcode {
+                Opcode::Mset => writer.set(entry),
+                _ => writer.get(entry.key),
+            }
+        }
+        writer.finish();
+        self.stream.write_all(&bytes).expect("the node takes requests");
+    }
+
+    /// Sends a request of several entries; the answer to each, which comes in their order unless the
+    /// request allows any.
+    fn ask_entries(&mut self, frame: &Frame<'_>, entries: &[Frame<'_>]) -> Vec<Answer> {
+        self.send_entries(frame, entries);
+        let mut answers: Vec<Answer> = entries.iter().map(|_| self.answer()).collect();
+        let last = entries.len() - 1;
+        assert!(answers.iter().enumerate().all(|(at, answer)| answer.place.0 == (at < last)));
+        if frame.flags & ANY_ORDER != 0 {
+            answers.sort_by_key(|answer| answer.place.1);
+        }
+        let indices = answers.iter().map(|answer| answer.place.1);
+        assert!(indices.eq((0..entries.len()).map(|at| Some(at as u32))), "{answers:?}");
+        answers
+    }
+
+    /// Sends a request of several entries that has one answer: of how many entries it tells.
+    fn sum(&mut self, opcode: Opcode, entries: &[Frame<'_>]) -> u64 {
+        self.send_entries(&Frame { flags: SUMMARY, ..Frame::new(opcode, 4) }, entries);
+        let answer = self.answer();
+        assert_eq!((answer.status, answer.place), (Status::Ok, (false, None)), "{answer:?}");
+        u64::from_le_bytes(answer.value.try_into().expect("a number"))
+    }
+}
+
+fn on<'a>(opcode: Opcode, key: &'a str, value: &'a [u8]) -> Frame<'a> {
+    Frame { key: key.as_bytes(), value, ..Frame::new(opcode, 7) }
+}
+
+/// Every command, each through the next node.
+fn commands(clients: &mut [Client], number: usize) {
+    let key = &*format!("compact-{number}");
+    let count = clients.len();
+    let mut turn = number;
+    let mut demand = |status, frame| {
+        turn += 1;
+        clients[turn % count].demand(status, frame)
+    };
+    use Opcode::*;
+    let (five, ten) = (5_u64.to_le_bytes(), 10_u64.to_le_bytes());
+    demand(Status::NotFound, on(Get, key, b""));
+    demand(Status::NotStored, on(Replace, key, b"x"));
+    let flags = Frame { client_flags: 9, ttl_millis: Some(90_000), ..on(Add, key, b"5") };
+    demand(Status::Ok, flags);
+    demand(Status::NotStored, on(Add, key, b"6"));
+    assert_eq!(demand(Status::Ok, on(Incr, key, &ten)).value, 15_u64.to_le_bytes());
+    assert_eq!(demand(Status::Ok, on(Decr, key, &five)).value, ten);
+    demand(Status::Ok, on(Append, key, b"7"));
+    demand(Status::Ok, on(Prepend, key, b"2"));
+    let details = Frame { flags: DETAILS, ..on(Get, key, b"") };
+    let mut seen: Vec<Answer> = (0..count).map(|_| demand(Status::Ok, details)).collect();
+    assert_eq!((&*seen[0].value, seen[0].client_flags), (&b"2107"[..], 9));
+    for answer in &mut seen {
+        let left = answer.ttl_millis.take().expect("it expires");
+        assert!((60_000..=90_000).contains(&left), "{left} ms left");
+    }
+    assert!(seen.iter().all(|answer| *answer == seen[0]), "{seen:?}");
+    let version = seen[0].version;
+    assert!(version.is_some());
+    demand(Status::Ok, Frame { version, ..on(Cas, key, b"new") });
+    demand(Status::Exists, Frame { version, ..on(Cas, key, b"old") });
+    demand(Status::Ok, Frame { ttl_millis: Some(50_000), ..on(Touch, key, b"") });
+    demand(Status::Ok, Frame { ttl_millis: Some(70_000), ..on(Gat, key, b"") });
+    let left = demand(Status::Ok, on(Ttl, key, b"")).ttl_millis.expect("it expires");
+    assert!((50_001..=70_000).contains(&left), "{left} ms left");
+    demand(Status::Ok, on(Persist, key, b""));
+    assert_eq!(demand(Status::Ok, on(Ttl, key, b"")).ttl_millis, None);
+    demand(Status::Ok, on(Exists, key, b""));
+    demand(Status::Ok, on(Delete, key, b""));
+    demand(Status::NotFound, on(Delete, key, b""));
+    demand(Status::NotFound, on(Exists, key, b""));
+}
+
+fn entries(clients: &mut [Client]) {
+    let keys: Vec<String> = (0..KEYS).map(|number| format!("entry-{number}")).collect();
+    let sets: Vec<Frame<'_>> =
+        keys.iter().map(|key| on(Opcode::Set, key, key.as_bytes())).collect();
+    let count = clients.len();
+    let statuses = |answers: Vec<Answer>| -> Vec<Status> {
+        answers.into_iter().map(|answer| answer.status).collect()
+    };
+    let stored = clients[0].ask_entries(&Frame::new(Opcode::Mset, 1), &sets);
+    assert_eq!(statuses(stored), [Status::Ok; KEYS]);
+    for client in &mut *clients {
+        for flags in [0, ANY_ORDER] {
+            let answers =
+                client.ask_entries(&Frame { flags, ..Frame::new(Opcode::Mget, 2) }, &sets);
+            let found = answers.iter().map(|answer| &answer.value[..]);
+            assert!(found.eq(keys.iter().map(|key| key.as_bytes())), "{answers:?}");
+        }
+    }
+    // Every third is gone before all of them are removed through another node.
+    for set in sets.iter().step_by(3) {
+        clients[1].demand(Status::Ok, Frame { key: set.key, ..Frame::new(Opcode::Delete, 3) });
+    }
+    let removed = clients[count - 1].ask_entries(&Frame::new(Opcode::Mdelete, 3), &sets);
+    let gone = |at| if at % 3 == 0 { Status::NotFound } else { Status::Ok };
+    assert_eq!(statuses(removed), (0..KEYS).map(gone).collect::<Vec<_>>());
+    for at in 0..count {
+        let (here, there) = (at, (at + 1) % count);
+        assert_eq!(clients[here].sum(Opcode::Mset, &sets), KEYS as u64);
+        assert_eq!(clients[there].sum(Opcode::Mdelete, &sets), KEYS as u64);
+        assert_eq!(clients[here].sum(Opcode::Mdelete, &sets), 0, "they are gone");
+    }
+}
+
+#[test]
+fn the_compact_protocol_works_through_every_node() {
+    for flags in [&[][..], &THREE_COPIES] {
+        let cluster = Cluster::form(3, flags);
+        let mut clients: Vec<Client> = cluster.up().map(Client::of).collect();
+        (0..KEYS).for_each(|number| commands(&mut clients, number));
+        entries(&mut clients);
+    }
+}
+
+/// What every consistency leads to, for a write and a read of each of some keys.
+fn outcomes(node: &Node, expected: [(Consistency, Status); 4]) {
+    let mut client = Client::of(node);
+    for (consistency, status) in expected {
+        for number in 0..KEYS {
+            let key = &*format!("asked-{number}");
+            let value = format!("{consistency:?} {number}").into_bytes();
+            let set = Frame { consistency, ..on(Opcode::Set, key, &value) };
+            let answer = client.ask(set);
+            assert_eq!(answer.status, status, "{consistency:?} set {key}: {answer:?}");
+            let answer = client.ask(Frame { consistency, ..on(Opcode::Get, key, b"") });
+            assert_eq!(answer.status, status, "{consistency:?} get {key}: {answer:?}");
+            if status == Status::Ok {
+                assert_eq!(answer.value, value, "{consistency:?} {key}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_request_says_how_many_replicas_it_wants_to_hear_from() {
+    use Consistency::{All, Configured, One, Quorum};
+    use Status::{Ok, QuorumNotReached};
+    let flags = [&THREE_COPIES[..], &["--operation-timeout", "1s"]].concat();
+    let mut cluster = Cluster::form(3, &flags);
+    outcomes(&cluster.nodes[0], [(All, Ok), (Quorum, Ok), (One, Ok), (Configured, Ok)]);
+    // What all have taken, one can tell: there is no later write anywhere.
+    let mut clients: Vec<Client> = cluster.up().map(Client::of).collect();
+    for number in 0..KEYS {
+        let (key, value) = (&*format!("told-{number}"), format!("{number}").into_bytes());
+        let consistency = All;
+        clients[number % 3].demand(Ok, Frame { consistency, ..on(Opcode::Set, key, &value) });
+        for client in &mut clients {
+            let get = Frame { consistency: One, ..on(Opcode::Get, key, b"") };
+            assert_eq!(client.demand(Ok, get).value, value);
+        }
+    }
+    let mut counted = |opcode, consistency, value| {
+        let frame = Frame { flags: DETAILS, counts_replicas: true, ..on(opcode, "told-0", value) };
+        let answer = clients[0].demand(Ok, Frame { consistency, ..frame });
+        (answer.key, answer.is_stale)
+    };
+    assert_eq!(counted(Opcode::Set, All, b"x"), (vec![3], false));
+    assert_eq!(counted(Opcode::Get, Consistency::Stale, b""), (vec![2], false));
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    let short = QuorumNotReached;
+    outcomes(&cluster.nodes[0], [(All, short), (Quorum, Ok), (One, Ok), (Configured, Ok)]);
+    cluster.nodes[1].kill();
+    cluster.wait_state(1, "dead");
+    outcomes(&cluster.nodes[0], [(All, short), (Quorum, short), (One, Ok), (Configured, short)]);
+    assert_eq!(counted(Opcode::Get, Consistency::Stale, b""), (vec![1], true));
+}

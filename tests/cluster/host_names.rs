@@ -1,0 +1,53 @@
+//! Nodes that know each other, and themselves, by host names which come to exist only later.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::{loopback, require, wait_for};
+
+/// Runs the rest of the command with a hosts file of its own.
+const WITH_HOSTS: &str = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
+
+/// A hosts file without a host; `None` where a process cannot have one of its own.
+fn hosts_file() -> Option<PathBuf> {
+    let path = std::env::temp_dir().join(format!("ringlane-hosts-{}", std::process::id()));
+    fs::write(&path, "").expect("a temporary file");
+    let mut tried = Command::new("unshare");
+    tried.args(["-m", "sh", "-c", WITH_HOSTS]).arg(&path).arg("true");
+    let is_possible = tried.output().is_ok_and(|output| output.status.success());
+    require!(is_possible, "permission to create a mount namespace");
+    Some(path)
+}
+
+#[test]
+fn nodes_wait_for_their_own_names_and_for_those_of_listed_members() {
+    let Some(hosts) = hosts_file() else { return };
+    let prefix = ["unshare", "-m", "sh", "-c", WITH_HOSTS, hosts.to_str().expect("a plain path")];
+    let ips = [loopback(), loopback()];
+    let names = [0, 1].map(|number| format!("node-{number}.ringlane.test:{CLUSTER_PORT}"));
+    let members = format!("n0={},n1={}", names[0], names[1]);
+    let mut nodes: Vec<Node> = Vec::new();
+    for (number, ip) in ips.into_iter().enumerate() {
+        let flags = ["--members", &members, "--cluster-advertise", &names[number], "-m", "64"];
+        nodes.push(Node::new_at(ip, &prefix, &format!("n{number}"), None, &flags));
+    }
+    nodes.iter_mut().for_each(Node::start);
+    for (node, name) in nodes.iter().zip(&names) {
+        let waits = format!("no cluster yet: waiting for this node's own name, {name}");
+        wait_for("a word about the name", || node.log().contains(&waits));
+        let answer = node.client().try_store("key", b"too early");
+        assert!(answer.starts_with("SERVER_ERROR"), "{answer}");
+    }
+    // One that is not wanted any more ends although nobody ever knew of it.
+    assert_eq!(nodes[1].leave().0.code(), Some(0), "{}", nodes[1].log());
+    nodes[1].start();
+    let lines = ips.iter().enumerate().map(|(at, ip)| format!("{ip} node-{at}.ringlane.test\n"));
+    fs::write(&hosts, lines.collect::<String>()).expect("it was written before");
+    let cluster = Cluster::joined(nodes);
+    cluster.nodes[0].client().store("key", b"value");
+    assert_eq!(cluster.nodes[1].client().fetch("key").as_deref(), Some(&b"value"[..]));
+    assert!(cluster.nodes[0].view().contains_key("member:n1:state"));
+    fs::remove_file(hosts).expect("it is still there");
+}

@@ -1,0 +1,161 @@
+//! Transactions, programs and scripts that take many turns, at their coordinator and at the replicas.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, wait_for};
+
+use crate::THREE_COPIES;
+use crate::scripting::run;
+use crate::transactions::{Ending, say};
+
+/// However slow the machine is, nothing here is to fail for its time.
+const FLAGS: [&str; 6] = ["--scripts", "on", "--operation-timeout", "60s", "-m", "256"];
+const ONE_COPY: [&str; 2] = ["--replicas", "1"];
+
+fn form(copies: &[&str]) -> Cluster {
+    Cluster::form(3, &[copies, &FLAGS].concat())
+}
+
+fn ask(client: &mut Client, command: &str) -> String {
+    say(client, &[command]).join(" ")
+}
+
+fn wait_for_copies(cluster: &Cluster, read: &str, expected: &str) {
+    for node in cluster.up() {
+        wait_for(read, || say(&mut node.client(), &["READONLY", read]).join(" ") == expected);
+    }
+}
+
+#[test]
+fn results_and_copies_are_larger_than_any_message() {
+    let cluster = form(&THREE_COPIES);
+    let client = &mut cluster.nodes[0].client();
+    let filling =
+        "for i = 1, ARGV[2] do redis.call(ARGV[1], KEYS[1], i .. string.rep('.', ARGV[3])) end";
+    run(client, "EVAL", filling, "1 {a}set SADD 20000 8");
+    run(client, "EVAL", filling, "1 {a}list RPUSH 3000 4000");
+    for (command, answer) in [
+        ("SUNIONSTORE {a}union {a}set {a}none", ":20000"),
+        ("ZUNIONSTORE {a}scores 2 {a}set {a}union", ":20000"),
+        ("SORT {a}set ALPHA STORE {a}sorted", ":20000"),
+        ("EXPIRE {a}list 100000", ":1"),
+        ("COPY {a}list {a}copy", ":1"),
+        ("COPY {a}list {a}copy", ":0"),
+        ("RENAME {a}copy {a}union", "+OK"),
+    ] {
+        assert_eq!(ask(client, command), answer, "{command}");
+    }
+    wait_for_copies(&cluster, "ZCOUNT {a}scores 2 2", ":20000");
+    wait_for_copies(&cluster, "LINDEX {a}sorted 19999", "9999........");
+    wait_for_copies(&cluster, "LINDEX {a}union 2999", &format!("3000{:.<4000}", ""));
+    wait_for_copies(&cluster, "EXISTS {a}copy", ":0");
+    assert_eq!(ask(client, "PERSIST {a}union"), ":1");
+}
+
+/// Scripts make a counter odd, write a thousand keys, and make it even again. Others read and write meanwhile.
+fn nobody_sees_a_part(copies: &[&str]) {
+    let cluster = form(copies);
+    let script = "local n = redis.call('incr', KEYS[1])
+        for i = 1, 1000 do redis.call('set', KEYS[1] .. i, n + 1) redis.call('rpush', KEYS[2], i) end
+        return redis.call('incr', KEYS[1])";
+    let is_over = AtomicBool::new(false);
+    let look = |node: &Node| {
+        let (mut client, mut pushed) = (node.client(), 0);
+        ask(&mut client, "READONLY");
+        while !is_over.load(Ordering::Relaxed) {
+            let seen = ask(&mut client, "GET {n}");
+            assert!(seen == "$-1" || seen.parse::<u32>().unwrap().is_multiple_of(2), "{seen}");
+            assert!(ask(&mut client, "LLEN {n}log").ends_with('0'));
+            let push = "RPUSH {n}log 0 1 2 3 4 5 6 7 8 9";
+            assert!(say(&mut node.client(), &[push])[0].ends_with('0'));
+            pushed += 10;
+        }
+        pushed
+    };
+    let pushed: usize = std::thread::scope(|scope| {
+        let looking: Vec<_> = cluster.up().map(|node| scope.spawn(|| look(node))).collect();
+        let end = Ending(&is_over);
+        for round in 1..=6 {
+            let client = &mut cluster.nodes[round % 3].client();
+            assert_eq!(run(client, "EVAL", script, "2 {n} {n}log"), [format!(":{}", 2 * round)]);
+        }
+        drop(end);
+        looking.into_iter().map(|it| it.join().expect("it has seen no part")).sum()
+    });
+    wait_for_copies(&cluster, "LLEN {n}log", &format!(":{}", 6000 + pushed));
+    wait_for_copies(&cluster, "GET {n}1000", "12");
+    assert!(cluster.up().map(|node| node.figure("transactions_sliced")).sum::<u64>() >= 6);
+}
+
+#[test]
+fn nobody_sees_a_part_of_a_long_script_at_any_replica() {
+    nobody_sees_a_part(&THREE_COPIES);
+}
+
+#[test]
+fn nobody_sees_a_part_of_a_long_script_where_keys_have_one_copy() {
+    nobody_sees_a_part(&ONE_COPY);
+}
+
+#[test]
+fn other_tags_are_served_while_a_script_runs() {
+    let cluster = form(&THREE_COPIES);
+    let holds = |node: &&Node| node.figure("transactions_sliced") > 0;
+    std::thread::scope(|scope| {
+        let endless = || run(&mut cluster.nodes[0].client(), "EVAL", "while true do end", "1 {s}");
+        let script = scope.spawn(endless);
+        wait_for("its second slice", || cluster.up().any(|node| holds(&node)));
+        let client = &mut cluster.up().find(holds).expect("it was found").client();
+        for key in 0..50 {
+            assert_eq!(ask(client, &format!("INCR other{key}")), ":1");
+        }
+        wait_for("its end", || ask(client, "SCRIPT KILL") == "+OK");
+        assert!(script.join().expect("it is answered")[0].contains("killed"));
+    });
+}
+
+#[test]
+fn a_script_that_never_settles_on_its_keys_times_out_where_one_replica_is_a_read_quorum() {
+    let flags = "--replicas 2 --write-quorum 2 --read-quorum 1 --scripts on --operation-timeout 3s";
+    let cluster = Cluster::form(2, &Vec::from_iter(flags.split(' ')));
+    let client = &mut cluster.nodes[0].client();
+    let members = Vec::from_iter((0..100).map(|it| it.to_string())).join(" ");
+    wait_for("the set", || ask(client, &format!("SADD {{r}} {members}")).starts_with(':'));
+    let script =
+        "return redis.call('incr', '{r}' .. table.concat(redis.call('srandmember', KEYS[1], -9)))";
+    assert!(run(client, "EVAL", script, "1 {r}")[0].starts_with('-'));
+    for node in &cluster.nodes {
+        assert_eq!(ask(&mut node.client(), "DBSIZE"), ":1");
+    }
+}
+
+#[test]
+fn a_collection_that_expires_under_a_step_is_no_lack_of_memory() {
+    let cluster = form(&THREE_COPIES);
+    let client = &mut cluster.nodes[0].client();
+    let filling = format!("RPUSH {{e}} {}", ["x"; 5000].join(" "));
+    for step in ["COPY {e} {e}copy REPLACE", "LREM {e} 0 x"] {
+        (0..10).for_each(|_| assert!(ask(client, &filling).starts_with(':')));
+        ask(client, "PEXPIRE {e} 15");
+        let told = say(client, &["MULTI", step, "EXEC"]).join(" ");
+        assert!([":0", ":1", ":50000"].contains(&&*told), "{step}: {told}");
+        ask(client, "DEL {e}");
+    }
+}
+
+#[test]
+fn what_needs_too_many_keys_or_too_much_memory_is_undone() {
+    let cluster = form(&[&THREE_COPIES[..], &["--link-queue", "1m"]].concat());
+    let client = &mut cluster.nodes[0].client();
+    run(client, "EVAL", "for i = 1, 2000 do redis.call('rpush', KEYS[1], i) end", "1 {u}");
+    for rest in [
+        "for i = 1, 20000 do redis.call('get', KEYS[1] .. i) end",
+        "for i = 1, 20 do redis.call('set', KEYS[1] .. i, string.rep('x', 100000)) end",
+    ] {
+        let told =
+            run(client, "EVAL", &format!("redis.call('ltrim', KEYS[1], 5, 9) {rest}"), "1 {u}");
+        assert!(told[0].contains("too much: nothing was performed"), "{told:?}");
+        assert_eq!([ask(client, "LLEN {u}"), ask(client, "EXISTS {u}1")], [":2000", ":0"]);
+    }
+}

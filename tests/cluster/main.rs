@@ -1,0 +1,40 @@
+//! Nodes as real processes on loopback addresses, driven by clients that remember every answer:
+//! what a cluster does from day to day, and when nodes die, hang, leave and come.
+
+mod admin;
+mod blocking_commands;
+mod collections;
+mod commands;
+mod compact_protocol;
+mod counters;
+mod databases;
+mod failover;
+mod host_names;
+mod linearizability;
+mod link_encryption;
+mod link_security;
+mod links;
+mod load;
+mod long_commands;
+mod long_transactions;
+mod long_values;
+mod membership;
+mod multi_key_commands;
+mod network_latency;
+mod option_matrix;
+mod partitions;
+mod pubsub;
+mod reads;
+mod relay;
+mod replication;
+mod restarts;
+mod scripting;
+mod settings;
+mod tombstones;
+mod topology;
+mod transactions;
+mod wait;
+mod write_ahead_log;
+
+/// Three copies, two of which take part in every request.
+const THREE_COPIES: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];

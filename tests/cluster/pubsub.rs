@@ -1,0 +1,115 @@
+//! A message reaches the subscribers of all nodes, wherever it was published.
+
+use ringlane_harness::cluster::Cluster;
+use ringlane_harness::resp::command;
+use ringlane_harness::{Client, wait_for};
+
+/// Subscribers of each node, more than it has cores.
+const SUBSCRIBERS: usize = 4;
+const MESSAGES: usize = 100;
+
+fn send(client: &mut Client, words: &[&str]) {
+    client.send(&command(words));
+}
+
+/// The next lines, which must be these but for lengths.
+fn expect(client: &mut Client, lines: &[&str]) {
+    for line in lines {
+        let mut heard = client.line();
+        if heard.starts_with('$') {
+            heard = client.line();
+        }
+        assert_eq!(heard, *line);
+    }
+}
+
+#[test]
+fn a_publisher_waits_for_a_full_link_and_each_message_crosses_it_once() {
+    let flags = ["--cpus", "0,0", "--link-queue", "1MiB", "--subscriber-queue", "32MiB"];
+    let cluster = Cluster::form(2, &[&flags[..], &["--connection-memory", "1GiB"]].concat());
+    let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+    send(&mut subscriber, &["SUBSCRIBE", "news"]);
+    expect(&mut subscriber, &["*3", "subscribe", "news", ":1"]);
+    let message = |number: usize| format!("{number:0>60000}").repeat(4);
+    for number in 0..MESSAGES {
+        send(&mut publisher, &["PUBLISH", "news", &message(number)]);
+    }
+    (0..MESSAGES).for_each(|_| assert_eq!(publisher.line(), ":0"));
+    for number in 0..MESSAGES {
+        expect(&mut subscriber, &["*3", "message", "news", &message(number)]);
+    }
+    assert_eq!(cluster.nodes[0].figure("messages_published"), MESSAGES as u64);
+}
+
+#[test]
+fn what_fits_the_query_buffer_crosses_a_link_with_a_shorter_queue() {
+    let cluster = Cluster::form(2, &["--link-queue", "1MiB"]);
+    let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+    send(&mut subscriber, &["SUBSCRIBE", "news"]);
+    expect(&mut subscriber, &["*3", "subscribe", "news", ":1"]);
+    let message = "x".repeat(3 << 20);
+    send(&mut publisher, &["PUBLISH", "news", &message]);
+    expect(&mut subscriber, &["*3", "message", "news", &message]);
+}
+
+#[test]
+fn a_message_of_a_transaction_that_a_full_link_cannot_take_is_counted() {
+    let flags = ["--link-queue", "1MiB", "--dead-after", "2m"];
+    let mut cluster = Cluster::form(3, &flags);
+    let (mut publisher, message) = (cluster.nodes[0].client(), "x".repeat(900_000));
+    cluster.nodes[2].freeze();
+    wait_for("one is dropped", || {
+        for words in [&["MULTI"][..], &["PUBLISH", "news", &message], &["EXEC"]] {
+            send(&mut publisher, words);
+        }
+        expect(&mut publisher, &["+OK", "+QUEUED", "*1", ":0"]);
+        cluster.nodes[0].figure("messages_dropped") > 0
+    });
+    cluster.nodes[2].resume();
+}
+
+#[test]
+fn a_publisher_goes_on_when_a_node_that_hangs_is_declared_dead() {
+    // It is not idle meanwhile.
+    let flags = ["--link-queue", "1MiB", "--idle-timeout", "3"];
+    let mut cluster = Cluster::form(3, &flags);
+    cluster.nodes[2].freeze();
+    let (mut publisher, message) = (cluster.nodes[0].client(), "x".repeat(300_000));
+    for _ in 0..MESSAGES {
+        send(&mut publisher, &["PUBLISH", "news", &message]);
+        assert_eq!(publisher.line(), ":0");
+    }
+    cluster.nodes[2].resume();
+}
+
+#[test]
+fn every_subscriber_of_every_node_gets_each_message_once_and_in_order() {
+    let cluster = Cluster::form(3, &["--cpus", "0,0"]);
+    let nodes = || cluster.up().flat_map(|node| std::iter::repeat_n(node, SUBSCRIBERS));
+    let mut subscribers: Vec<Client> = nodes().map(|node| node.client()).collect();
+    for subscriber in &mut subscribers {
+        send(subscriber, &["SUBSCRIBE", "news"]);
+        expect(subscriber, &["*3", "subscribe", "news", ":1"]);
+    }
+    for (node, publisher) in cluster.up().enumerate() {
+        let mut client = publisher.client();
+        for number in 0..MESSAGES {
+            let message = format!("{node}:{number}");
+            send(&mut client, &["PUBLISH", "news", &message]);
+            // Those of this node, as in Redis.
+            assert_eq!(client.line(), format!(":{SUBSCRIBERS}"));
+        }
+        for subscriber in &mut subscribers {
+            for number in 0..MESSAGES {
+                expect(subscriber, &["*3", "message", "news", &format!("{node}:{number}")]);
+            }
+        }
+        // Sent in pieces between nodes.
+        let long = "x".repeat(300_000);
+        send(&mut client, &["PUBLISH", "news", &long]);
+        assert_eq!(client.line(), format!(":{SUBSCRIBERS}"));
+        for subscriber in &mut subscribers {
+            expect(subscriber, &["*3", "message", "news", &long]);
+        }
+    }
+}

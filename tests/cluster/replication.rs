@@ -1,0 +1,122 @@
+//! Where one replica answers a read: a key that has a copy is found through every node, whichever node
+//! goes, comes back, joins or leaves.
+
+use std::time::{Duration, Instant};
+
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, wait_for};
+
+const KEYS: usize = 400;
+
+fn key(number: usize) -> String {
+    format!("copied-{number}")
+}
+
+/// Whether a node has the key, as soon as it can tell.
+fn has(client: &mut Client, number: usize) -> bool {
+    let mut answer = String::new();
+    wait_for("an answer that is no error", || {
+        answer = client.ask(&format!("get {}", key(number)));
+        !answer.starts_with("SERVER_ERROR")
+    });
+    if answer == "END" {
+        return false;
+    }
+    assert!(answer.starts_with("VALUE "), "{answer}");
+    let value = client.line();
+    assert_eq!((value, client.line()), (number.to_string(), "END".into()));
+    true
+}
+
+/// Stores all keys, and waits until each is on `replicas` nodes.
+fn store_all(cluster: &Cluster, replicas: usize) {
+    let mut client = cluster.nodes[0].client();
+    (0..KEYS).for_each(|number| client.store(&key(number), number.to_string().as_bytes()));
+    wait_for_copies(cluster, replicas);
+}
+
+/// Waits until as many nodes have each key.
+fn wait_for_copies(cluster: &Cluster, replicas: usize) {
+    let items =
+        |node: &Node| node.client().stats()["curr_items"].parse::<usize>().expect("a number");
+    let all = || cluster.up().map(items).sum::<usize>() == replicas * KEYS;
+    wait_for(&format!("{replicas} copies"), all);
+}
+
+/// Every node that runs is asked for every key.
+fn all_are_found(cluster: &Cluster, when: &str) {
+    for node in cluster.up() {
+        let mut client = node.client();
+        let missed = (0..KEYS).filter(|number| !has(&mut client, *number)).count();
+        assert_eq!(missed, 0, "of {KEYS} keys are missed through {} {when}", node.id);
+    }
+}
+
+#[test]
+fn a_key_with_a_copy_is_found_through_every_node() {
+    for replicas in ["2", "3"] {
+        let flags = ["--replicas", replicas, "--write-quorum", "1", "--read-quorum", "1"];
+        let mut cluster = Cluster::form(4, &flags);
+        store_all(&cluster, replicas.parse().expect("a number"));
+
+        cluster.nodes[3].kill();
+        cluster.wait_state(3, "dead");
+        all_are_found(&cluster, "without one");
+        cluster.nodes[3].start();
+        all_are_found(&cluster, "while one returns");
+        cluster.wait_ready();
+        all_are_found(&cluster, "with all again");
+        cluster.grow();
+        all_are_found(&cluster, "while one joins");
+        cluster.wait_ready();
+        cluster.nodes[1].leave();
+        all_are_found(&cluster, "after one has left");
+    }
+}
+
+#[test]
+fn copies_of_a_dead_node_are_made_again_and_given_up_when_it_returns() {
+    let quorums = ["--replicas", "2", "--write-quorum", "1", "--read-quorum", "1"];
+    let flags = [&quorums[..], &["--replace-after", "1s"]].concat();
+    let mut cluster = Cluster::form(4, &flags);
+    store_all(&cluster, 2);
+    cluster.nodes[3].freeze();
+    wait_for_copies(&cluster, 2);
+    cluster.nodes[3].resume();
+    cluster.wait_ready();
+    wait_for_copies(&cluster, 2);
+    // Each of the next two has the only other copy of some keys of the one before.
+    cluster.nodes[3].kill();
+    wait_for_copies(&cluster, 2);
+    cluster.nodes[2].kill();
+    all_are_found(&cluster, "after two have died one after the other");
+}
+
+#[test]
+fn no_read_waits_for_a_replica_that_has_stopped() {
+    // Nobody takes the node for dead meanwhile, and a read that waits for it takes the whole timeout.
+    let patience = ["--dead-after", "60s", "--operation-timeout", "20s"];
+    for (nodes, [replicas, write, read]) in [(3, ["2", "1", "1"]), (4, ["3", "2", "2"])] {
+        let quorums = ["--replicas", replicas, "--write-quorum", write, "--read-quorum", read];
+        let mut cluster = Cluster::form(nodes, &[&quorums[..], &patience].concat());
+        store_all(&cluster, replicas.parse().expect("a number"));
+        cluster.nodes[nodes - 1].freeze();
+        let mut slowest = Duration::ZERO;
+        for node in cluster.up() {
+            let mut client = node.client();
+            for number in 0..KEYS {
+                let begun = Instant::now();
+                assert!(client.ask(&format!("get {}", key(number))).starts_with("VALUE "));
+                assert_eq!((client.line(), client.line()), (number.to_string(), "END".into()));
+                assert!(client.ask(&format!("mg {} v", key(number))).starts_with("VA "));
+                client.line();
+                slowest = slowest.max(begun.elapsed());
+            }
+        }
+        println!("{replicas} replicas: the slowest of {KEYS} reads took {slowest:?}");
+        assert!(slowest < Duration::from_secs(3), "a read took {slowest:?}");
+        let hedged: u64 = cluster.up().map(|node| node.figure("hedged")).sum();
+        assert!((1..100).contains(&hedged), "{hedged} reads were hedged");
+        cluster.nodes[nodes - 1].resume();
+    }
+}

@@ -1,0 +1,62 @@
+//! Scripts in a cluster: the coordinator of their keys runs them, and replicas get what they have done.
+
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, wait_for};
+
+use crate::THREE_COPIES;
+use crate::transactions::say;
+
+/// Words are separated by spaces, so those of Lua are by tabs.
+pub fn run(client: &mut Client, command: &str, text: &str, rest: &str) -> Vec<String> {
+    say(client, &[format!("{command} {} {rest}", text.replace(' ', "\t")).trim_end()])
+}
+
+#[test]
+fn any_node_runs_scripts_and_all_replicas_hold_their_effects() {
+    let flags = [&THREE_COPIES[..], &["--scripts", "on"]].concat();
+    let cluster = Cluster::form(4, &flags);
+    let mut clients: Vec<_> = cluster.up().map(Node::client).collect();
+    // It makes up a key, and draws by chance.
+    let adding =
+        "local id = redis.call('incr', KEYS[1]) redis.call('set', KEYS[1] .. id, math.random(1e9))
+        redis.call('rpush', KEYS[2], id) return id";
+    for tag in 0..6 {
+        let keys = format!("2 {{{tag}}}id {{{tag}}}jobs");
+        for (number, client) in (1..).zip(&mut clients) {
+            assert_eq!(run(client, "EVAL", adding, &keys), [format!(":{number}")]);
+        }
+        assert_eq!(
+            say(&mut clients[0], &[&format!("LRANGE {{{tag}}}jobs 0 -1")]),
+            ["1", "2", "3", "4"]
+        );
+        let reading = format!("GET {{{tag}}}id4");
+        let drawn = say(&mut clients[1], &[&reading]);
+        assert!(drawn[0].parse::<u32>().is_ok(), "{drawn:?}");
+        for node in cluster.up() {
+            wait_for("a copy", || say(&mut node.client(), &["READONLY", &reading]) == drawn);
+        }
+    }
+    // Only this node knows the library, and it does not keep all keys.
+    let client = &mut clients[0];
+    let library = "#!lua name=ids\nredis.register_function('id', function(keys) return redis.call('get', keys[1]) end)";
+    assert_eq!(run(client, "FUNCTION LOAD", library, ""), ["ids"]);
+    for tag in 0..24 {
+        let (set, call) = (format!("SET {tag} x{tag}"), format!("FCALL id 1 {tag}"));
+        assert_eq!(say(client, &["MULTI", &set, &call, "EXEC"]), ["+OK".into(), format!("x{tag}")]);
+    }
+    assert_eq!(run(client, "EVAL", "return 7", "0"), [":7"]);
+    let naming = "local id = math.random(1e9) redis.call('set', KEYS[1] .. id, 'drawn') return id";
+    let ids = [(); 2].map(|()| run(client, "EVAL", naming, "1 {chance}").remove(0));
+    assert_eq!(say(client, &[&format!("GET {{chance}}{}", &ids[0][1..])]), ["drawn"]);
+    assert_ne!(ids[0], ids[1]);
+    assert!(say(client, &["EVALSHA none 1 a"])[0].starts_with("-NOSCRIPT"));
+    assert!(run(client, "EVAL", "return 1", "2 a b")[0].starts_with("-CROSSSLOT"));
+    for rest in ["redis.call('set', 'other', 1)", "while true do end"] {
+        let text = format!("redis.call('set', KEYS[1], 1) {rest}");
+        // On a slow machine the node that was asked may give up first.
+        wait_for("a refusal", || {
+            run(client, "EVAL", &text, "1 undone")[0].contains("nothing was performed")
+        });
+        assert_eq!(say(client, &["EXISTS undone"]), [":0"]);
+    }
+}

@@ -1,0 +1,9 @@
+//! Checks of the repository that start no server: source rules, generated pages, the golden frames
+//! of the protocol documentation, and the files in `tuning/`.
+
+mod commands_page;
+mod golden_frames;
+mod hardening;
+mod redis_page;
+mod tidy;
+mod tuning;

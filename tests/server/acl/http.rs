@@ -1,0 +1,106 @@
+//! Items over HTTP have the same users, and each request names its own.
+
+use super::*;
+
+/// The statuses of the answers to pipelined requests, each a login and a line.
+fn statuses(port: u16, requests: &[(&str, &str)]) -> Vec<u16> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    for (login, line) in requests {
+        let field = if login.is_empty() { "X" } else { "Authorization" };
+        let request = format!("{line} HTTP/1.1\r\n{field}: Bearer {login}\r\n\r\n");
+        stream.write_all(request.as_bytes()).expect("it reads");
+    }
+    stream.shutdown(Shutdown::Write).expect("it is connected");
+    let answers = std::io::read_to_string(stream).expect("answers and their end");
+    answers
+        .split("HTTP/1.1 ")
+        .skip(1)
+        .map(|answer| answer[..3].parse().expect("a status"))
+        .collect()
+}
+
+#[test]
+fn every_request_needs_its_user_its_category_and_its_key() {
+    use ringlane_protocol::MemcachedCommand::{Delete, Get, Incr, Set};
+    let (alone, member) = (free_port(), free_port());
+    let _alone = Scene::start(&["--http-port", &alone.to_string()]);
+    let _both = Scene::cluster(&["--http-port", &member.to_string()]);
+    for port in [alone, member] {
+        for (command, method, end) in [
+            (Get, "GET", ""),
+            (Get, "HEAD", ""),
+            (Incr, "POST", "/incr"),
+            (Set, "PUT", ""),
+            (Delete, "DELETE", ""),
+        ] {
+            for (user, key, is_refused) in cases(command.spec()) {
+                let (login, line) =
+                    (format!("{user}:secret"), format!("{method} /cache/{key}{end}"));
+                let told = statuses(port, &[(&login, &line)]);
+                assert_eq!(told == [403], is_refused, "{user}, {line}: {told:?}");
+                assert!(told.len() == 1 && told != [401], "{user}, {line}: {told:?}");
+            }
+        }
+        // As a proxy would send them.
+        let logins =
+            ["", "root:secret", "shop:secret", "root:wrong", "root:secret", "", "idle:secret"];
+        let told = statuses(port, &logins.map(|login| (login, "PUT /cache/other")));
+        assert_eq!(told, [401, 204, 403, 401, 204, 401, 403]);
+    }
+}
+
+#[test]
+fn each_operation_of_a_batch_needs_its_own_right() {
+    use ringlane_protocol::MemcachedCommand::{Delete, Get, Set};
+    use serde_json::{Value, json};
+    let port = free_port();
+    let _scene = Scene::start(&["--http-port", &port.to_string()]);
+    let ask = |user: &str, operations: &[&Value]| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+        let body = json!({ "operations": operations }).to_string();
+        let request = format!(
+            "POST /cache/batch HTTP/1.1\r\nAuthorization: Bearer {user}:secret\r\nConnection: close\r\n\
+             Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n",
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).expect("it reads");
+        let answer = std::io::read_to_string(stream).expect("an answer and its end");
+        serde_json::from_str::<Value>(answer.split_once("\r\n\r\n").expect("a head").1)
+            .expect("JSON")
+    };
+    for command in [Get, Set, Delete] {
+        for (user, key, is_refused) in cases(command.spec()) {
+            let mut operation = json!({ "op": command.spec().name, "key": key });
+            if command == Set {
+                operation["value"] = "1".into();
+            }
+            let page = ask(user, &[&operation; 2]);
+            let told = [0, 1].map(|at| page["results"][at]["status"].as_u64().expect("a status"));
+            assert_eq!(told.map(|status| status == 403), [is_refused; 2], "{user}: {page}");
+        }
+    }
+    let set = |key| json!({ "op": "set", "key": key, "value": "1" });
+    let page = ask("shop", &[&set("other"), &set("own"), &set("other")]);
+    assert_eq!([0, 1, 2].map(|at| &page["results"][at]["status"]), [403, 200, 403]);
+    assert_eq!(ask("nobody", &[&set("a")])["status"], 401);
+}
+
+#[test]
+fn an_open_connection_keeps_no_password_alive_and_hears_of_quotas() {
+    let port = free_port();
+    let scene = Scene::start(&["--http-port", &port.to_string()]);
+    assert_eq!(scene.redis("root", "ACL SETUSER new on >old ~* +@all connections=1"), "+OK");
+    let open = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    let status = || {
+        let request = b"HEAD /cache/a HTTP/1.1\r\nAuthorization: Bearer new:old\r\n\r\n";
+        (&open).write_all(request).expect("it reads");
+        let lines = BufReader::new(&open).lines().map(|line| line.expect("an answer"));
+        lines.take_while(|line| !line.is_empty()).collect::<String>()[9..12].to_owned()
+    };
+    assert_eq!(status(), "404");
+    assert_eq!(statuses(port, &[("new:old", "GET /cache/a")]), [429]);
+    assert_eq!(scene.redis("root", "ACL SETUSER other on"), "+OK");
+    assert_eq!(status(), "404", "its own place does not count against it");
+    assert_eq!(scene.redis("root", "ACL SETUSER new resetpass >secret"), "+OK");
+    assert!(soon(|| status() == "401"));
+}

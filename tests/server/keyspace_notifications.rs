@@ -1,0 +1,204 @@
+//! What subscribers are told of changed keys: each change, whatever made it and however fast they come.
+
+use std::collections::HashMap;
+use std::io::{Read, Write};
+use std::time::{Duration, Instant};
+
+use ringlane_harness::resp::command;
+use ringlane_harness::{Client, Noise, Server};
+
+/// The next message for a subscriber in version 2 of the protocol: its words.
+fn message(client: &mut Client) -> Vec<String> {
+    let count = client.line();
+    let count = count.strip_prefix('*').unwrap_or_else(|| panic!("a message, not {count}"));
+    let words = 0..count.parse::<usize>().expect("a number");
+    words
+        .map(|_| {
+            let line = client.line();
+            let length = match line.strip_prefix('$') {
+                Some(length) => length.parse::<usize>().expect("a length"),
+                None => return line,
+            };
+            let text = client.take(length + 2);
+            String::from_utf8_lossy(&text[..length]).into_owned()
+        })
+        .collect()
+}
+
+fn subscriber(server: &Server, channels: &[&str]) -> Client {
+    let mut client = server.connect();
+    for channel in channels {
+        client.send(&command(&["PSUBSCRIBE", channel]));
+        assert_eq!(message(&mut client)[0], "psubscribe");
+    }
+    client
+}
+
+/// One of the messages below.
+const MESSAGE: &[u8] = b"*4\r\n$8\r\npmessage\r\n$16\r\n__keyevent@0__:*\r\n$18\r\n__keyevent@0__:set\r\n$6\r\n0:1234\r\n";
+
+#[test]
+fn every_change_of_a_flood_is_told() {
+    // Room for all messages: on a busy machine the subscriber may be held up for long.
+    let room = ["--subscriber-queue", "100MiB", "--connection-memory", "1GiB"];
+    let flags = ["-t", "2", "-m", "64", "--notify-keyspace-events", "E$g"];
+    let server = Server::start(&[&flags[..], &room].concat());
+    let told = subscriber(&server, &["__keyevent@0__:*"]);
+    let (writers, each) = (3u64, 200_000u64);
+    std::thread::scope(|scope| {
+        for writer in 0..writers {
+            let server = &server;
+            scope.spawn(move || {
+                let mut random = Noise::new(writer + 1);
+                let mut client = server.connect();
+                let mut socket = client.socket().try_clone().expect("another descriptor");
+                let sender = scope.spawn(move || {
+                    for _ in 0..each / 100 {
+                        let batch: Vec<u8> = (0..100)
+                            .flat_map(|_| {
+                                let key = format!("{writer}:{:04}", random.below(5000));
+                                command(&["SET", &key, "some value"])
+                            })
+                            .collect();
+                        socket.write_all(&batch).expect("the server reads");
+                    }
+                });
+                (0..each).for_each(|_| assert_eq!(client.line(), "+OK"));
+                sender.join().expect("it has not failed");
+            });
+        }
+        // Taken as fast as they come: who reads slowly is closed.
+        let (mut socket, mut bytes) = (told.socket(), Vec::new());
+        let expected_bytes = (each * writers) as usize * MESSAGE.len();
+        let mut buffer = vec![0; 1 << 20];
+        while bytes.len() < expected_bytes {
+            match socket.read(&mut buffer).expect("messages go on") {
+                0 => panic!("closed after {} of {expected_bytes} bytes", bytes.len()),
+                count => bytes.extend_from_slice(&buffer[..count]),
+            }
+        }
+        let mut counts = HashMap::<u8, u64>::new();
+        for message in bytes.chunks(MESSAGE.len()) {
+            assert!(message.starts_with(&MESSAGE[..MESSAGE.len() - 10]), "{message:?}");
+            *counts.entry(message[MESSAGE.len() - 8]).or_default() += 1;
+        }
+        assert!(counts.len() == writers as usize && counts.values().all(|count| *count == each));
+    });
+}
+
+#[test]
+fn changes_of_all_protocols_are_published_in_json() {
+    let flags = ["-t", "2", "--change-channel", "changes"];
+    let server = Server::start(&flags);
+    let mut told = subscriber(&server, &["changes"]);
+    let mut redis = server.connect();
+    let mut memcached = server.connect();
+    let since = Instant::now();
+    let commands: [&[&str]; 6] = [
+        &["SET", "a", "1"],
+        &["EXPIRE", "a", "100"],
+        &["SELECT", "1"],
+        &["SET", "b", "2"],
+        &["DEL", "b"],
+        &["SET", "b", "3", "PX", "50"],
+    ];
+    for words in commands {
+        redis.send(&command(words));
+        redis.line();
+    }
+    memcached.store("c", b"x");
+    assert_eq!(memcached.ask("touch c 100"), "TOUCHED");
+    assert_eq!(memcached.ask("flush_all"), "OK");
+    let mut heard = Vec::new();
+    while heard.len() < 9 {
+        let text = message(&mut told).pop().expect("a message");
+        let (text, rest) = text.split_once(",\"timestamp\":").expect("a time");
+        assert!(rest.strip_suffix('}').is_some_and(|time| time.parse::<u64>().is_ok()), "{rest}");
+        heard.push(text.to_owned());
+    }
+    assert!(since.elapsed() < Duration::from_secs(20));
+    let json = |key: &str, action: &str, database: u8| {
+        format!("{{\"key\":{key},\"action\":\"{action}\",\"database\":{database}")
+    };
+    let mut expected = [
+        json("\"a\"", "set", 0),
+        json("\"a\"", "touch", 0),
+        json("\"b\"", "set", 1),
+        json("\"b\"", "delete", 1),
+        json("\"b\"", "set", 1),
+        json("\"b\"", "expire", 1),
+        json("\"c\"", "set", 0),
+        json("\"c\"", "touch", 0),
+        json("null", "flush", 0),
+    ];
+    heard.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(heard, expected);
+}
+
+#[test]
+fn who_hears_of_a_flush_finds_nothing_on_any_core() {
+    let server =
+        Server::start(&["--cpus", "0,0,0,0,0,0,0,0", "-m", "128", "--change-channel", "c"]);
+    let keys = Vec::from_iter((0..48).map(|key| key.to_string()));
+    let exists = Vec::from_iter(["EXISTS"].into_iter().chain(keys.iter().map(String::as_str)));
+    let (mut writer, mut readers) = (server.connect(), [(); 4].map(|()| server.connect()));
+    for round in 0..40 {
+        keys.iter().for_each(|key| writer.store(key, b"old"));
+        let mut told = subscriber(&server, &["c"]);
+        writer.send(b"flush_all\r\n");
+        while !message(&mut told)[3].contains("\"flush\"") {}
+        readers[round % 4].send(&command(&exists));
+        assert_eq!(readers[round % 4].line(), ":0");
+        assert_eq!(writer.line(), "OK");
+    }
+}
+
+#[test]
+fn each_eviction_is_told_on_both_kinds_of_channels() {
+    let flags =
+        ["-t", "2", "-m", "16", "--change-channel", "changes", "--notify-keyspace-events", "Ee"];
+    let server = Server::start(&flags);
+    let mut events = subscriber(&server, &["__keyevent@0__:evicted"]);
+    let (mut changes, mut writer) = (subscriber(&server, &["changes"]), server.connect());
+    (0..3000).for_each(|key| writer.store(&key.to_string(), &[b'x'; 10_000]));
+    let evictions = server.stat("evictions") as usize;
+    let mut by_event: Vec<String> =
+        (0..evictions).map(|_| message(&mut events).remove(3)).collect();
+    let in_json = std::iter::repeat_with(|| message(&mut changes).remove(3));
+    let evicted = in_json.filter(|text| text.contains("\"action\":\"evict\"")).take(evictions);
+    let mut in_json: Vec<String> =
+        evicted.map(|text| text.split('"').nth(3).expect("a key").to_owned()).collect();
+    by_event.sort_unstable();
+    in_json.sort_unstable();
+    assert!(evictions > 1000 && by_event == in_json, "{evictions}");
+    assert!(by_event.iter().all(|key| writer.fetch(key).is_none()));
+}
+
+#[test]
+fn commands_are_told_by_what_they_have_done() {
+    let server = Server::start(&["-t", "2", "--notify-keyspace-events", "Khtlzg"]);
+    let (mut told, mut client) = (subscriber(&server, &["__keyspace@0__:*"]), server.connect());
+    for (line, events) in [
+        ("HSET hash a 1 b 2", "hset"),
+        ("HPEXPIRE hash 900000 FIELDS 1 a", "hexpire"),
+        ("HPEXPIRE hash 0 FIELDS 1 a", "hexpired"),
+        ("HDEL hash b", "hdel del"),
+        ("RPUSH list 1", "rpush"),
+        ("BLPOP list 0", "lpop del"),
+        ("ZADD ranks 1 incr", "zadd"),
+        ("ZADD ranks XX INCR 1 incr", "zincr"),
+        ("ZREMRANGEBYRANK ranks 0 -1", "zremrangebyrank del"),
+        ("XGROUP CREATE log g 0 MKSTREAM", "xgroup-create"),
+        ("XREADGROUP GROUP g ann STREAMS log >", "xgroup-createconsumer"),
+        ("XADD log 1 a b", "xadd"),
+        ("XREADGROUP GROUP g ann STREAMS log >", ""),
+        ("XACK log g 1", ""),
+        ("XGROUP DESTROY log g", "xgroup-destroy"),
+    ] {
+        client.send(&command(&Vec::from_iter(line.split(' '))));
+        for event in events.split_whitespace() {
+            assert_eq!(message(&mut told)[3], event, "{line}");
+        }
+    }
+}

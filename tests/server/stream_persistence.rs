@@ -1,0 +1,40 @@
+//! Streams come back with the ids that their entries were given, and with their groups.
+
+use ringlane_harness::Server;
+
+use crate::lifecycle::scratch;
+use crate::snapshots::{redis, stop, text};
+
+#[test]
+fn entries_and_the_last_id_survive_in_the_log_and_in_a_snapshot() {
+    let directory = scratch("streams");
+    let [snapshots, log] = ["snapshots", "log"].map(|name| directory.join(name));
+    let places = ["--snapshot-dir", text(&snapshots), "--log-dir", text(&log)];
+    let start = || Server::start(&[&places[..], &["-m", "64", "--fsync", "always"]].concat());
+    let server = start();
+    let (mut client, value) = (server.connect(), "v".repeat(200));
+    let add = format!("XADD long MAXLEN 150 * field {value}");
+    let ids: Vec<String> = (0..200).map(|_| redis(&mut client, &add)).collect();
+    assert_eq!(redis(&mut client, "XADD empty MAXLEN 0 7-7 field value"), "7-7");
+    let mut reader = server.connect();
+    assert_eq!(redis(&mut reader, "XGROUP CREATE long g 0"), "+OK");
+    // The rest of its answer is never read.
+    assert_eq!(redis(&mut reader, "XREADGROUP GROUP g ann COUNT 3 STREAMS long >"), "*1");
+    assert_eq!(redis(&mut client, &format!("XACK long g {}", ids[50])), ":1");
+    let check = |server: &Server| {
+        let mut client = server.connect();
+        assert_eq!(redis(&mut server.connect(), "XPENDING long g - + 9 ann"), "*2");
+        assert!(redis(&mut client, "XADD empty 7-7 field value").contains("equal or smaller"));
+        assert_eq!(redis(&mut client, "XRANGE long - +"), "*150");
+        for id in &ids[50..] {
+            let entry: Vec<String> = (0..8).map(|_| client.line()).collect();
+            assert_eq!([&entry[2], &entry[7]], [id, &value]);
+        }
+    };
+    server.signal("KILL");
+    server.ended();
+    let server = start();
+    check(&server);
+    stop(server);
+    check(&start());
+}

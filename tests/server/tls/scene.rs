@@ -1,0 +1,96 @@
+//! A real server with a TLS port beside its plain one, and clients of that port.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlane_harness::{Server, free_port};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
+
+pub struct Scene {
+    pub server: Server,
+    pub tls_port: u16,
+}
+
+impl Scene {
+    /// A node of two cores with these certificates and flags.
+    pub fn start(certificates: &str, flags: &[&str]) -> Self {
+        let tls_port = free_port();
+        let own = ["--cores", "2", "--tls-port", &tls_port.to_string(), "--tls-cert", certificates];
+        Self { server: Server::listening(&[&own, flags].concat()), tls_port }
+    }
+
+    /// A client that asks for the name `node`.
+    pub fn connect(&self, config: &Arc<ClientConfig>) -> TlsClient {
+        TlsClient::connect(self.tls_port, "node", config)
+    }
+
+    /// What the plain port answers.
+    pub fn ask_plainly(&self, request: &str) -> String {
+        let mut plain = TcpStream::connect(self.server.address()).expect("the server listens");
+        plain.write_all(format!("{request}\r\nquit\r\n").as_bytes()).expect("the server reads");
+        io::read_to_string(plain).expect("an answer and its end")
+    }
+
+    pub fn stat(&self, name: &str) -> u64 {
+        let (stats, head) = (self.ask_plainly("stats"), format!("STAT {name} "));
+        stats.lines().find_map(|line| line.strip_prefix(&head)?.parse().ok()).expect(name)
+    }
+
+    /// Waits until a statistic has this value.
+    pub fn await_stat(&self, name: &str, value: u64) {
+        for _ in 0..600 {
+            if self.stat(name) == value {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        assert_eq!(self.stat(name), value, "{name}");
+    }
+}
+
+pub fn socket(port: u16) -> TcpStream {
+    let socket = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
+    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("above zero");
+    socket.set_nodelay(true).expect("a TCP socket");
+    socket
+}
+
+pub struct TlsClient(pub StreamOwned<ClientConnection, TcpStream>);
+
+impl TlsClient {
+    pub fn connect(port: u16, name: &'static str, config: &Arc<ClientConfig>) -> Self {
+        let connection = ClientConnection::new(config.clone(), name.try_into().unwrap()).unwrap();
+        Self(StreamOwned::new(connection, socket(port)))
+    }
+
+    fn ask(&mut self, request: &[u8], answer_bytes: usize) -> io::Result<Vec<u8>> {
+        self.0.write_all(request)?;
+        let mut answer = vec![0; answer_bytes];
+        self.0.read_exact(&mut answer).map(|()| answer)
+    }
+
+    #[track_caller]
+    pub fn expect(&mut self, request: impl AsRef<[u8]>, expected: impl AsRef<[u8]>) {
+        let answer = self.ask(request.as_ref(), expected.as_ref().len()).expect("an answer");
+        assert!(answer == expected.as_ref(), "{}", answer[..answer.len().min(99)].escape_ascii());
+    }
+
+    pub fn is_served(&mut self) -> bool {
+        self.ask(b"mn\r\n", 4).is_ok_and(|answer| answer == b"MN\r\n")
+    }
+
+    #[track_caller]
+    pub fn resumes(mut self) -> bool {
+        assert!(self.is_served());
+        self.0.conn.handshake_kind() == Some(HandshakeKind::Resumed)
+    }
+
+    /// All that comes until the server's last word.
+    pub fn rest(mut self) -> String {
+        let mut rest = String::new();
+        self.0.read_to_string(&mut rest).expect("the server says that it closes");
+        rest
+    }
+}

@@ -1,0 +1,46 @@
+//! Transactions that the log has to hold back, and those that it must not.
+
+use ringlane_harness::free_port;
+
+use super::*;
+
+#[test]
+fn a_transaction_that_finds_an_expired_collection_on_its_way_up_ends() {
+    let scene = Scene::new("log-expired");
+    let server = scene.start("always", &[]);
+    let mut client = server.connect();
+    // In one of four rounds the first core has the source, and the second one the target.
+    for round in 0..48 {
+        converse(&server, &[(&format!("SADD set{round} a"), ":1")]);
+        assert_eq!(redis(&mut client, &format!("PEXPIRE set{round} 5")), ":1");
+        std::thread::sleep(Duration::from_millis(10));
+        let answer = redis(&mut client, &format!("RENAME set{round} other{round}"));
+        assert!(answer.starts_with("-ERR no such key"), "{answer}");
+    }
+    converse(&server, &[("SET last 1", "+OK")]);
+    scene.cut_power(server);
+    converse(&scene.start("always", &[]), &[("GET last", "1")]);
+}
+
+#[test]
+fn transactions_and_requests_of_other_cores_wait_for_a_queue_that_is_overrun() {
+    let appends = vec!["APPEND long x"; 250];
+    let transaction = [&["MULTI"][..], &appends, &["EXEC"]].concat();
+    // Connections go to the cores in turn, so one of two is not at that of the key.
+    for (commands, connections) in [(transaction, 1), (appends[..150].to_vec(), 4)] {
+        let (scene, admin) = (Scene::new("log-overrun"), free_port());
+        let flags = ["--log-rewrite-size", "1GiB", "--admin", &format!("127.0.0.1:{admin}")];
+        let server = scene.start("always", &flags);
+        let mut clients: Vec<_> = (0..connections).map(|_| server.connect()).collect();
+        server.connect().store("long", &[7; 900_000]);
+        scene.0.steer("slow", true);
+        assert!(send(&mut clients[0], &["SET first 1"]));
+        server.wait_for("the sync", |_| scene.file("waiting").exists());
+        clients.iter_mut().for_each(|client| assert!(send(client, &commands)));
+        let queued = || metric(admin, "ringlane_log_queued_bytes") as u64 >> 20;
+        server.wait_for("a full queue", |_| queued() >= 32);
+        std::thread::sleep(Duration::from_secs(1));
+        assert!(queued() < 200, "{} MiB", queued());
+        drop(server);
+    }
+}
