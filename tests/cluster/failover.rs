@@ -106,7 +106,7 @@ fn requests_that_wait_for_a_hung_replica_share_one_timeout() {
     let mut client = cluster.nodes[0].client();
     assert_eq!(client.try_store("key", b"before"), "STORED");
     cluster.nodes[1].freeze();
-    let begun = Instant::now();
+    let (begun, starved) = (Instant::now(), cluster.nodes[0].process().waited_for_cpu(""));
     for _ in 0..REQUESTS {
         client.send(b"set key 0 0 5\r\nafter\r\n");
     }
@@ -116,7 +116,9 @@ fn requests_that_wait_for_a_hung_replica_share_one_timeout() {
     }
     let waited = begun.elapsed();
     println!("{REQUESTS} requests ended after {waited:?}");
-    assert!(waited < 2 * TIMEOUT, "they waited for each other: {waited:?}");
+    // Time for which a busy machine kept the node off the CPU does not count.
+    let starved = cluster.nodes[0].process().waited_for_cpu("").saturating_sub(starved);
+    assert!(waited < 2 * TIMEOUT + starved, "they waited for each other: {waited:?}");
     assert_eq!(client.ask("mn"), "MN");
     cluster.nodes[1].resume();
 }

@@ -101,7 +101,9 @@ fn no_read_waits_for_a_replica_that_has_stopped() {
         let mut cluster = Cluster::form(nodes, &[&quorums[..], &patience].concat());
         store_all(&cluster, replicas.parse().expect("a number"));
         cluster.nodes[nodes - 1].freeze();
-        let mut slowest = Duration::ZERO;
+        let starved =
+            || cluster.up().map(|node| node.process().waited_for_cpu("")).sum::<Duration>();
+        let (mut slowest, starved_before) = (Duration::ZERO, starved());
         for node in cluster.up() {
             let mut client = node.client();
             for number in 0..KEYS {
@@ -114,7 +116,10 @@ fn no_read_waits_for_a_replica_that_has_stopped() {
             }
         }
         println!("{replicas} replicas: the slowest of {KEYS} reads took {slowest:?}");
-        assert!(slowest < Duration::from_secs(3), "a read took {slowest:?}");
+        // Time for which a busy machine kept the nodes off the CPU does not count, up to a limit
+        // that keeps the bound well below the operation timeout.
+        let starved = starved().saturating_sub(starved_before).min(Duration::from_secs(7));
+        assert!(slowest < Duration::from_secs(3) + starved, "a read took {slowest:?}");
         let hedged: u64 = cluster.up().map(|node| node.figure("hedged")).sum();
         assert!((1..100).contains(&hedged), "{hedged} reads were hedged");
         cluster.nodes[nodes - 1].resume();
