@@ -2,11 +2,12 @@
 #
 #   docker build -f tuning/Dockerfile -t ringlane .
 #
-# docs/tuning.md has the command that runs it, with the required seccomp profile and limits.
+# docs/deploy.md has the command that runs it, with the required seccomp profile and limits.
+# This file has never been built.
 
-# Tags move, so both images are named by digest too. docs/tuning.md says how to take newer ones.
-ARG BUILD_IMAGE=rust:1.99.1-bookworm@sha256:e12566d5abc17a0da741628782cdb504b68b8961f5bfcf677936bf3e8b32de29
-ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12:nonroot@sha256:9dac0a79194e45a7da0158a9c6da57b217585af0786db3845d1f0ec1a0dd182f
+# Tags move. For a reproducible build, pass both images by digest with --build-arg.
+ARG BUILD_IMAGE=rust:1.99.1-bookworm
+ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12:nonroot
 
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source

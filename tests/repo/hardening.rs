@@ -125,12 +125,9 @@ fn the_image_runs_as_nobody_special_and_copies_what_exists() {
     let number = user.and_then(|user| user.split(':').next()?.parse::<u32>().ok());
     assert!(number.is_some_and(|number| number > 0), "a user by number, not root: {user:?}");
     let images = text.lines().filter_map(|line| line.strip_prefix("ARG ")?.split_once("_IMAGE="));
-    let digests: Vec<_> = images.map(|(_, image)| image.split_once("@sha256:")).collect();
-    assert_eq!(digests.len(), 2);
-    assert!(
-        digests.iter().all(|it| it.is_some_and(|(_, digest)| digest.len() == 64)),
-        "{digests:?}"
-    );
+    let tags: Vec<_> = images.map(|(_, image)| image.split_once(':').map(|(_, tag)| tag)).collect();
+    assert_eq!(tags.len(), 2);
+    assert!(tags.iter().all(|tag| tag.is_some_and(|tag| tag != "latest")), "{tags:?}");
     assert!(!text.contains("ADD ") && !text.contains("curl"), "nothing is fetched besides");
     // The profile belongs to one C library: that of the image it is used with.
     assert!(text.contains("debian12") && text.contains("bookworm"));
@@ -140,7 +137,7 @@ fn the_image_runs_as_nobody_special_and_copies_what_exists() {
 #[test]
 fn the_manual_starts_containers_with_what_they_need() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let manual = read(root.join("docs/tuning.md"));
+    let manual = read(root.join("docs/deploy.md"));
     for example in ["docker run", "services:"] {
         let (_, text) = manual.split_once(example).unwrap_or_else(|| panic!("no {example}"));
         let text = text.split("```").next().expect("the rest of the example");
