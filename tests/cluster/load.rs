@@ -79,7 +79,7 @@ pub enum Trouble {
     /// The node said so.
     Answered(String),
     /// The connection broke, or nothing came.
-    Broken(io::Error),
+    Broken(#[expect(dead_code, reason = "shown by Debug when a test fails")] io::Error),
 }
 
 impl Trouble {
