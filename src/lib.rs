@@ -1,15 +1,17 @@
 //! Ringlane: a distributed in-memory cache server for Linux.
 //!
-//! One pinned executor per core owns one shard and nothing is shared. The crates below this one are
-//! state machines over bytes, events and a given time; sockets, clocks, threads and tasks are in
-//! `server` alone. `ARCHITECTURE.md` is the map. Modules are declared in dependency order.
+//! Each core runs one pinned executor that owns one shard. This crate is the I/O shell: sockets,
+//! clocks, threads and tasks. The logic is in the `ringlane-*` crates, which are internal; the
+//! paths exported here are the stable ones. `ARCHITECTURE.md` is the map.
 
 #![deny(missing_docs, unreachable_pub)]
 
-pub mod config;
-pub mod latency;
-pub mod stats;
-pub mod steering;
+#[doc(inline)]
+pub use ringlane_admin::steering;
+#[doc(inline)]
+pub use ringlane_config as config;
+#[doc(inline)]
+pub use ringlane_metrics::{latency, stats};
 
 #[cfg(feature = "server")]
 pub mod server;

@@ -2,9 +2,7 @@
 //! Bytes to the decoder of HTTP, whole and in pieces; and to the parser of the admin port, for which a request is
 //! its head, no less and no more.
 
-#[expect(dead_code, reason = "nothing is answered")]
-#[path = "../../src/server/http.rs"]
-mod http;
+use ringlane_admin::http;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     ringlane_fuzz::check(|| ringlane_protocol::Decoder::Http(Default::default()), input);

@@ -4,18 +4,11 @@
 use ringlane_protocol::is_command;
 use ringlane_types::users::{KeyUse, Rights, Users};
 
-#[expect(dead_code, reason = "no file is read")]
-#[path = "../../src/server"]
-mod server {
-    mod secret_file;
-    pub mod users_file;
-}
-
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let mut set = Users::default();
     let outcome = set.set(b"user", input.split(|byte| *byte == b' '), is_command);
     assert_eq!(set.count(), usize::from(outcome.is_ok()), "all rules apply, or none");
-    let files = [Users::parse(input).ok(), server::users_file::parse_toml(input).ok()];
+    let files = [Users::parse(input).ok(), ringlane_sys::users_file::parse_toml(input).ok()];
     for users in files.iter().flatten().chain([&set]) {
         for user in users.names().filter_map(|name| users.named(name)) {
             let (rights, mut again) = (user.rights(), Rights::NONE);

@@ -7,8 +7,8 @@ use log::Level;
 
 use super::core_state::CoreState;
 use super::listener::Listener;
-use super::net_ring::NetRing;
-use crate::config::{ListenerKind, ListenerReach};
+use ringlane_config::{ListenerKind, ListenerReach};
+use ringlane_sys::net_ring::NetRing;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 

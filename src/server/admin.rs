@@ -23,15 +23,16 @@ use super::cluster::driver::ClusterDriver;
 use super::control_mesh::{ControlMesh, CoreReport, StatsRequest};
 use super::executor::take_turns;
 use super::glommio_fd;
-use super::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 use super::node::Node;
-use super::process;
-use super::tls::Tls;
-use crate::config::Config;
-use crate::stats::health::{self, NodeStatus};
-use crate::stats::{self, Snapshot, Topic, prometheus};
-use crate::steering::SteeringRequest;
+use super::process_stats;
+use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
+use ringlane_admin::steering::SteeringRequest;
+use ringlane_config::Config;
+use ringlane_config::descriptors::ADMIN_CONNECTIONS_MAX;
+use ringlane_metrics::stats::health::{self, NodeStatus};
+use ringlane_metrics::stats::{self, Snapshot, Topic, prometheus};
 use ringlane_protocol::MemcachedCommand;
+use ringlane_tls::Tls;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant as WallTime;
 
@@ -54,14 +55,6 @@ use reports::{JsonPage, json_response};
 use stream::AdminStream;
 use survey::SurveyPage;
 
-/// Maximum concurrent connections. A further one replaces the one that has been idle or slow for
-/// longest, so that held connections cannot lock out a health check.
-const CONNECTIONS_MAX: usize = 32;
-/// Descriptors needed for them: each has a second one, through which others close it, and one more may just be
-/// closing. Users may run an [`errand`] besides; without users only a flush does, which fails if none is left.
-pub(super) const fn files_max(has_users: bool) -> u64 {
-    (3 + has_users as u64) * CONNECTIONS_MAX as u64
-}
 /// Connections waiting to be accepted.
 const BACKLOG: i32 = 64;
 /// Longest wait for a request's head, and for a client to receive its answer.
@@ -123,7 +116,7 @@ struct Admin {
     cluster: Rc<OnceCell<Rc<ClusterDriver>>>,
     /// When the last command that proved itself was made: each counts once.
     last_command_at: Cell<WallTime>,
-    /// Open connections in order of arrival; at most [`CONNECTIONS_MAX`].
+    /// Open connections in order of arrival; at most [`ADMIN_CONNECTIONS_MAX`].
     served: RefCell<Vec<Served>>,
 }
 
@@ -154,7 +147,7 @@ impl Admin {
     /// Admits a connection; beyond the limit, closes the one that has been idle for longest.
     fn admit(&self, socket: Rc<OwnedFd>) {
         let mut served = self.served.borrow_mut();
-        if served.len() >= CONNECTIONS_MAX
+        if served.len() >= ADMIN_CONNECTIONS_MAX
             && let Some(idle) = (0..served.len()).min_by_key(|&place| served[place].since)
         {
             // Its reads and writes return at once, and its task ends.
@@ -162,7 +155,7 @@ impl Admin {
             self.mesh.notify();
         }
         served.push(Served { socket, since: Instant::now() });
-        assert!(served.len() <= CONNECTIONS_MAX, "{} admin connections", served.len());
+        assert!(served.len() <= ADMIN_CONNECTIONS_MAX, "{} admin connections", served.len());
     }
 
     /// Ends when another connection has taken the place of this one, which may be waiting for its password to be
@@ -307,7 +300,7 @@ impl Admin {
         Ok(show(&Snapshot {
             cluster: node.members().as_deref(),
             now: node.clock.now(),
-            process: &process::stats(node.clock.uptime()),
+            process: &process_stats::read(node.clock.uptime()),
             config: &node.settings(),
             knobs: &knobs,
             slow_log: &node.slow_log(),

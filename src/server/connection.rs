@@ -8,13 +8,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::connection_memory::{Charge, ConnectionMemory, Holding, UNCOUNTED_BYTES};
-use super::net_ring::Token;
 use super::pending::Pending;
-use super::process;
-use super::tls::Tls;
 use super::transport::Transport;
-use crate::config::ListenerKind;
+use ringlane_config::ListenerKind;
 use ringlane_engine::{BoundedOutput, Session};
+use ringlane_sys::net_ring::Token;
+use ringlane_sys::process;
+use ringlane_tls::Tls;
 use ringlane_types::time::Instant;
 
 mod layered;

@@ -1,7 +1,7 @@
 //! The open connections of a core, by slot.
 
 use super::connection::Connection;
-use super::net_ring::Token;
+use ringlane_sys::net_ring::Token;
 
 /// The connections. A slot is reused, with another generation.
 #[derive(Default)]

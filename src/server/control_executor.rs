@@ -16,7 +16,8 @@ use super::cluster::sockets::ClusterSockets;
 use super::control_mesh::ControlMesh;
 use super::mesh::MessageLane;
 use super::node::Node;
-use super::{admin, executor, glommio_fd, preflight, process};
+use super::{admin, executor, glommio_fd, preflight};
+use ringlane_sys::process;
 
 /// Starts it; it runs until [`Node::end`].
 ///

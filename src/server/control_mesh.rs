@@ -15,8 +15,8 @@ use glommio::sync::Semaphore;
 use super::core_message::{ClientsQuery, CoreEvent, CoreMessage, CoreQuery, CoreReply, Slice};
 use super::mesh::MessageLane;
 use super::node::Node;
-use crate::stats::{ConnectionStats, CoreStats};
 use ringlane_engine::{PrefixCounters, Survey};
+use ringlane_metrics::stats::{ConnectionStats, CoreStats};
 use ringlane_protocol::resp::ClientAction;
 use ringlane_types::time::Instant;
 
@@ -238,10 +238,10 @@ mod tests {
     use std::fs::File;
 
     use super::*;
-    use crate::config::Config;
-    use crate::server::doorbell::Doorbell;
     use ringlane_cluster::flushed::Flushed;
     use ringlane_cluster::version::Version;
+    use ringlane_config::Config;
+    use ringlane_sys::doorbell::Doorbell;
     use ringlane_types::key::Databases;
 
     /// The control executor and the other end of its lane to the only core.

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::net_ring::WaitLimit;
+use ringlane_sys::net_ring::WaitLimit;
 use ringlane_types::time::Instant;
 
 /// A core that is busy for more than this part of its time, in percent, finds enough without waiting.

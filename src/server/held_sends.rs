@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::net_ring::{SendBuffer, Token};
+use ringlane_sys::net_ring::{SendBuffer, Token};
 
 /// The sends of a core's clients, or of its links, each with the position of the log that has to be synced first.
 #[derive(Debug, Default)]

@@ -10,14 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::node::Node;
-use super::random_seed;
 use super::shared_journal::{POISON, SharedJournal};
-use crate::config::Fsync;
+use ringlane_config::Fsync;
 use ringlane_journal::{JournalDisk, JournalIntake, JournalRecovery, JournalWriter, SegmentOrigin};
-
-mod directory;
-
-pub(super) use directory::{JournalDirectory, has_log};
+use ringlane_sys::log_directory::JournalDirectory;
+use ringlane_sys::random::random_seed;
 
 /// Longest wait of a record for its write, while the disk keeps up.
 const WRITE_EVERY: Duration = Duration::from_millis(20);

@@ -15,16 +15,17 @@ use std::mem;
 use std::net::Shutdown;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use crate::latency::LatencyHistogram;
 use crate::server::clock::Clock;
 use crate::server::held_sends::HeldSends;
-use crate::server::net_ring::{NetEvent, NetRing, SendBuffer, SendOutcome, Token, loans};
-use crate::stats::LinkCounters;
 use ringlane_cluster::flow::{Arrivals, Class, Gathering, Sending};
 use ringlane_cluster::frame::Opener;
 use ringlane_cluster::handshake::LinkSession;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
+use ringlane_metrics::latency::LatencyHistogram;
+use ringlane_metrics::stats::LinkCounters;
+use ringlane_sys::loans;
+use ringlane_sys::net_ring::{NetEvent, NetRing, SendBuffer, SendOutcome, Token};
 
 mod arriving;
 mod holding;
@@ -33,9 +34,9 @@ mod peer_outbox;
 mod tests;
 
 /// Slots of the net ring from this one on are links, those below are clients.
-const LINKS_FROM: u32 = crate::config::CONNECTION_SLOTS;
+const LINKS_FROM: u32 = ringlane_config::CONNECTION_SLOTS;
 const _: () =
-    assert!(LINKS_FROM < crate::server::net_ring::SLOTS_MAX, "the net ring names links, too");
+    assert!(LINKS_FROM < ringlane_sys::net_ring::SLOTS_MAX, "the net ring names links, too");
 /// Capacity that an idle link's buffers may retain.
 const BYTES_KEPT: usize = 64 << 10;
 /// One of this many sends of a link is timed, since that takes two readings of the clock.

@@ -13,8 +13,8 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use super::owned_path::OwnedPath;
 use super::unix_socket;
-use crate::config::listener::ListenAddress;
-use crate::config::{Config, ListenerKind, ListenerReach, TransportKind};
+use ringlane_config::listener::ListenAddress;
+use ringlane_config::{Config, ListenerKind, ListenerReach, TransportKind};
 use ringlane_protocol::Protocols;
 
 /// Bytes that the kernel may hold for a client beyond those that are on their way. Without a limit it

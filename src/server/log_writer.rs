@@ -15,7 +15,7 @@ use log::Level;
 use log::kv::{Key, Source, Value, VisitSource};
 use serde_json::json;
 
-use crate::config::LogFormat;
+use ringlane_config::LogFormat;
 
 /// Maximum bytes waiting to be written; a line beyond is dropped.
 const WAITING_BYTES_MAX: usize = 1 << 20;

@@ -18,11 +18,11 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use super::core_message::{CoreMessage, ReplyTo};
-use super::doorbell::Doorbell;
-use crate::latency::LatencyHistogram;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{CoreRequest, Engine, WORK_WEIGHT};
+use ringlane_metrics::latency::LatencyHistogram;
 use ringlane_pubsub::{ChangedKey, ChangedKeys};
+use ringlane_sys::doorbell::Doorbell;
 use ringlane_types::channel::Publication;
 use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Request, Response};

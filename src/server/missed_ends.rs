@@ -21,7 +21,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::connection::{Connection, Life, List, Receive};
 use super::connection_table::ConnectionTable;
-use super::net_ring::Token;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::time::Instant;
 
 /// A connection that has received nothing for this long is quiet.
@@ -121,8 +121,8 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     use super::*;
-    use crate::config::ListenerKind;
     use crate::server::connection_memory::ConnectionMemory;
+    use ringlane_config::ListenerKind;
 
     /// Connections opened at `start`, with the other ends of their sockets.
     fn open(count: u32, start: Instant) -> (ConnectionTable, Vec<UnixStream>) {

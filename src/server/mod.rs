@@ -11,12 +11,15 @@ use std::sync::mpsc;
 
 use glommio::{ExecutorJoinHandle, GlommioError, Placement};
 
-use crate::config::{Config, LogFormat};
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::identity::NodeKey;
+use ringlane_config::{Config, LogFormat};
 use ringlane_engine::PrefixCounters;
 use ringlane_engine::{AskedKeys, Engine, EngineConfig, ScriptHost, Service};
 use ringlane_pubsub::PubSub;
+use ringlane_sys::prefault::{self, PrefaultSender, Prefaulter};
+use ringlane_sys::process;
+use ringlane_sys::random::{draw_secret, random_seed};
 use ringlane_types::hash::HashSecret;
 
 mod accepting;
@@ -32,32 +35,26 @@ mod control_executor;
 mod control_mesh;
 pub mod core_message;
 mod core_state;
-mod direct_io;
-mod directory_lock;
-pub mod doorbell;
 mod executor;
 mod gathering;
 mod glommio_fd;
 mod held_sends;
-pub mod host;
-mod http;
 mod journal;
-mod layer;
 mod links;
 mod listener;
 pub mod log_writer;
 pub mod mesh;
 mod missed_ends;
-pub mod net_ring;
 mod node;
 mod outbound;
 mod owned_path;
 mod pending;
 mod pid_file;
 mod poll_policy;
-mod prefault;
 pub mod preflight;
-mod process;
+mod process_stats;
+#[doc(hidden)]
+pub mod program;
 pub mod quota;
 mod recovered;
 mod reloading;
@@ -65,20 +62,34 @@ mod sampler;
 #[cfg(test)]
 mod scratch;
 mod scripts;
-pub mod secret_file;
 mod sending;
 mod shared_journal;
 mod shared_snapshots;
 pub mod signals;
 pub mod snapshots;
-pub mod tls;
 mod topology;
 mod transport;
 mod unix_socket;
-pub mod users_file;
 mod warm;
 mod watchers;
 mod worker;
+
+pub use ringlane_sys::{doorbell, host, net_ring};
+
+/// Files that hold secrets.
+pub mod secret_file {
+    pub use ringlane_sys::secret_file::{read, read_key};
+}
+
+/// TLS certificates and their files.
+pub mod tls {
+    pub use ringlane_tls::{Tls, certificate, pem_files};
+}
+
+/// The file of users.
+pub mod users_file {
+    pub use ringlane_sys::users_file::{hash_password, read_users};
+}
 
 use doorbell::Doorbell;
 use listener::Listener;
@@ -87,7 +98,6 @@ use mesh::{Mesh, MessageLane};
 use net_ring::{NetRing, NetRingConfig};
 use node::Node;
 use pid_file::PidFileError;
-use prefault::{PrefaultSender, Prefaulter};
 use signals::Signals;
 use snapshots::{CoreSnapshots, Keeper};
 use tls::Tls;
@@ -473,27 +483,6 @@ fn end_process_on_panic(log: LogWriter, format: LogFormat) {
 
 fn eventfd() -> io::Result<OwnedFd> {
     rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC).map_err(io::Error::from)
-}
-
-/// What the keys of the secret hash are made of, from the kernel: other random numbers of the process, which may
-/// become known, must reveal nothing about them.
-fn draw_secret() -> io::Result<Vec<u64>> {
-    let (mut failed, mut secret) = (None, Vec::new());
-    HashSecret::drawn(|| {
-        let mut word = [0; 8];
-        // This few bytes come whole or not at all.
-        let got = rustix::rand::getrandom(&mut word[..], rustix::rand::GetRandomFlags::empty());
-        failed = got.err().or(failed);
-        secret.push(u64::from_ne_bytes(word));
-        0
-    });
-    failed.map_or(Ok(secret), |error| Err(error.into()))
-}
-
-/// An unpredictable number that differs between processes.
-pub(crate) fn random_seed() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
 }
 
 fn announce(node: &Node) {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::connection::Connection;
-use super::process;
+use ringlane_sys::process;
 use ringlane_types::time::Instant;
 
 /// Polling pays off while at most this many connections were active in a millisecond.

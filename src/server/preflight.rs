@@ -15,13 +15,13 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 
-use super::admin;
-use super::host::{self, HostFacts};
 use super::pid_file::{self, PidFileError};
 use super::unix_socket::{Occupant, occupant};
-use crate::config::describe::ranges;
-use crate::config::size::Size;
-use crate::config::{Config, UnixSocket};
+use ringlane_config::describe::ranges;
+pub use ringlane_config::descriptors::{files_besides_connections, files_needed};
+use ringlane_config::size::Size;
+use ringlane_config::{Config, UnixSocket};
+use ringlane_sys::host::{self, HostFacts};
 
 /// Lockable memory in bytes that the executors require.
 pub const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
@@ -59,23 +59,6 @@ pub fn run(config: &Config, host: &HostFacts) -> Vec<Problem> {
     problems.extend(config.pid_file.as_deref().and_then(|path| pid_file(path, until)));
     problems
 }
-
-/// Maximum number of file descriptors that `config` needs: one per connection, and each core's
-/// rings, eventfds, listeners and links.
-pub fn files_needed(config: &Config) -> u64 {
-    config.connections_max as u64 + files_besides_connections(config.core_count(), config)
-}
-
-/// The part of [`files_needed`] that does not depend on the number of connections.
-pub fn files_besides_connections(core_count: usize, config: &Config) -> u64 {
-    let listeners = config.listen_addresses(0).count() as u64 + 1;
-    let admin = config.admin.map_or(0, |_| admin::files_max(config.auth_file.is_some()));
-    let links = config.cluster.as_ref().map_or(0, |_| LINKS_PER_CORE);
-    64 + admin + core_count as u64 * (24 + listeners + links)
-}
-
-/// Number of links to cores of other nodes budgeted per core: 32 nodes of eight cores.
-const LINKS_PER_CORE: u64 = 256;
 
 /// Whether io_uring is available with every operation that the net ring uses.
 fn ring(host: &HostFacts) -> Option<Problem> {

@@ -8,32 +8,11 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use log::Level;
 
 use super::node::Node;
-use super::secret_file::{WATCH_PERIOD, stamp};
-use super::users_file::{read_users, verifies};
-use crate::config::live::Assignment;
+use ringlane_config::reload::{FileChanges, SettingsFile};
+use ringlane_sys::secret_file::{WATCH_PERIOD, stamp};
+use ringlane_sys::users_file::{read_users, verifies};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
-
-/// A configuration file. Its form is the command line's business.
-pub trait SettingsFile: Send {
-    /// Reads it again and offers `accept` what has changed since that last agreed.
-    ///
-    /// # Errors
-    /// Why the file cannot be used, in one sentence.
-    fn read_again(
-        &mut self,
-        accept: &dyn Fn(FileChanges) -> Result<(), String>,
-    ) -> Result<(), String>;
-}
-
-/// What has changed in a configuration file.
-#[derive(Debug, Default)]
-pub struct FileChanges {
-    /// Settings that can change, with their values.
-    pub live: Vec<Assignment>,
-    /// The names of others.
-    pub fixed: Vec<String>,
-}
 
 /// Has the files read again, by threads of their own: a file system can take long to answer, and
 /// whoever delivers signals must hear the next one.

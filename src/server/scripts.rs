@@ -11,7 +11,7 @@ use std::task::Wake;
 use std::thread::{self, Thread};
 use std::time::Instant;
 
-use crate::config::Config;
+use ringlane_config::Config;
 use ringlane_scripts::{ScriptSettings, Scripts};
 
 /// It holds what FUNCTION DUMP answers.

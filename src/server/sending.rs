@@ -8,7 +8,7 @@ use super::connection::{Connection, Life, List};
 use super::connection_memory::Charge;
 use super::core_state::{CoreState, spare};
 use super::held_sends::HeldSends;
-use super::net_ring::{NetRing, SEND_BYTES_MAX, SendBuffer, SendOutcome, Token};
+use ringlane_sys::net_ring::{NetRing, SEND_BYTES_MAX, SendBuffer, SendOutcome, Token};
 use ringlane_types::time::Instant;
 
 /// Answers longer than this often do not fit into the socket buffer. They leave after the others.

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, fence};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::thread::Thread;
 
-use crate::config::{Fsync, JournalConfig};
-use crate::stats::persistence::JournalStatus;
+use ringlane_config::{Fsync, JournalConfig};
 use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
+use ringlane_metrics::stats::persistence::JournalStatus;
 
 /// Bytes in the queue beyond which cores take no requests.
 const QUEUE_BYTES_MAX: u64 = 32 << 20;

@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-use crate::stats::persistence::SnapshotStatus;
+use ringlane_metrics::stats::persistence::SnapshotStatus;
 
 /// What all threads of a node know of its snapshots.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ use signal_hook::low_level::signal_name;
 
 use super::node::Node;
 use super::reloading::Reloading;
-pub use super::reloading::{FileChanges, SettingsFile};
+pub use ringlane_config::reload::{FileChanges, SettingsFile};
 
 /// What a signal asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

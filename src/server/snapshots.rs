@@ -14,24 +14,32 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
-use super::journal::{JournalDirectory, JournalKeeper, has_log};
+use super::journal::JournalKeeper;
 use super::node::Node;
-use super::prefault;
 use super::shared_snapshots::SharedSnapshots;
 use super::warm::WarmMemory;
-use crate::config::{Config, SnapshotConfig};
+use ringlane_config::{Config, SnapshotConfig};
+use ringlane_sys::log_directory::{JournalDirectory, has_log};
+use ringlane_sys::prefault;
+use ringlane_sys::snapshot_directory::SnapshotDirectory;
 
-pub mod building;
 mod core;
-mod direct;
-pub mod directory;
 mod loading;
 mod replaying;
 mod saving;
 
+/// Snapshots that a tool writes: imported or merged ones.
+pub mod building {
+    pub use ringlane_sys::snapshot_builder::SnapshotBuilder;
+}
+
+/// The snapshots in a directory.
+pub mod directory {
+    pub use ringlane_sys::snapshot_directory::{Generation, generations};
+}
+
 pub(super) use self::core::CoreSnapshots;
 use self::core::Order;
-use directory::SnapshotDirectory;
 use saving::Unsaved;
 
 /// How soon the keeper notices that the node stops.

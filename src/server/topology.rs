@@ -1,10 +1,10 @@
 //! The description of this node and its cluster in HELLO.
 
 use super::node::Node;
-use crate::config::{ClusterConfig, Config};
-use crate::stats::{ClusterView, RingNodeView};
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::membership::Health;
+use ringlane_config::{ClusterConfig, Config};
+use ringlane_metrics::stats::{ClusterView, RingNodeView};
 use ringlane_protocol::compact::topology::{
     self, HotRoute, NodeState, RingFacts, Topology, TopologyNode,
 };

@@ -9,10 +9,10 @@
 
 use std::mem;
 
-use super::layer::Layer;
-use super::net_ring::SendBuffer;
-use super::tls::Tls;
-use crate::config::TransportKind;
+use ringlane_config::TransportKind;
+use ringlane_sys::net_ring::SendBuffer;
+use ringlane_tls::Tls;
+use ringlane_tls::layer::Layer;
 
 #[cfg(test)]
 mod scrambler;
@@ -48,9 +48,12 @@ impl Transport {
     pub(super) fn of(kind: TransportKind, tls: Option<&Tls>) -> Self {
         match kind {
             TransportKind::Plain => Self::Plain,
-            TransportKind::Tls => Self::layered(Box::new(tls.expect("it is configured").accept())),
+            // The unit tests run a node without certificates, where the scrambler replaces TLS.
             #[cfg(test)]
-            TransportKind::Scrambled => Self::layered(Box::new(scrambler::Scrambler::server())),
+            TransportKind::Tls if tls.is_none() => {
+                Self::layered(Box::new(scrambler::Scrambler::server()))
+            }
+            TransportKind::Tls => Self::layered(Box::new(tls.expect("it is configured").accept())),
         }
     }
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::owned_path::OwnedPath;
-use crate::config::UnixSocket;
+use ringlane_config::UnixSocket;
 
 /// Longest wait for other processes that start in the same directory. They hold its lock for a few
 /// system calls.

@@ -17,20 +17,20 @@ use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use super::clock::Clock;
-use crate::config::{Config, WarmConfig};
 use ringlane_cluster::provenance::Provenance;
+use ringlane_config::{Config, WarmConfig};
 use ringlane_shard::{DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, memory_layout};
 use ringlane_snapshot::{
     MEMORY_HEADER_BYTES_MAX, MemoryCircumstances, MemoryHeader, MemoryRefusal, MemoryTerms,
     MemoryUse, RunMark,
 };
+use ringlane_sys::mapping;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::time::Instant as WallTime;
 use ringlane_types::wire::Reader;
 
 mod core;
 mod holder;
-mod mapping;
 mod marks;
 mod reinserting;
 
@@ -73,7 +73,7 @@ pub(super) fn begin(
     hash_seed: u64,
     secret: Vec<u64>,
 ) -> Result<Beginning, String> {
-    let mark = RunMark { lineage: super::random_seed(), run: 0 };
+    let mark = RunMark { lineage: ringlane_sys::random::random_seed(), run: 0 };
     let Some(warm) = &config.warm else {
         // It would be stale by the time that anybody wants it.
         mapping::passed_descriptor(holder::DESCRIPTOR_NAME).iter().for_each(mapping::empty);

@@ -4,7 +4,7 @@
 //! that asks for the login. Refused: a session with a cookie. It could outlive its user, and browsers would send it
 //! for other sites. The page keeps the password in its memory and sends it with each request, as any client does.
 
-use crate::server::http::{HttpResponse, HttpStatus};
+use ringlane_admin::http::{HttpResponse, HttpStatus};
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";

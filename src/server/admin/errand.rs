@@ -14,7 +14,7 @@ use super::reports::bad_request;
 use super::{Admin, PATIENCE, within};
 use crate::server::core_message::CoreMessage;
 use crate::server::glommio_fd;
-use crate::server::http::{HttpResponse, HttpStatus};
+use ringlane_admin::http::{HttpResponse, HttpStatus};
 use ringlane_types::data::DataWriter;
 use ringlane_types::users::User;
 

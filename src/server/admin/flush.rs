@@ -10,7 +10,7 @@ use super::Admin;
 use super::errand::in_time;
 use super::login::Visitor;
 use super::reports::{bad_request, json_response};
-use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
+use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus};
 
 impl Admin {
     /// Flushes for a user with the right to, or on a node without users for a client on its machine.

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::Admin;
 use super::errand::{Errand, in_time, unavailable};
 use super::reports::{json_response, wanted_key};
-use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
-use crate::stats::url_encoded;
+use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
+use ringlane_metrics::stats::url_encoded;
 use ringlane_types::users::User;
 
 /// Bytes that are shown of a value; the rest of a longer one stays where it is.

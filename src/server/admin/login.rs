@@ -10,7 +10,7 @@ use log::Level;
 
 use super::Admin;
 use crate::server::audit::AuditEvent;
-use crate::server::http::{HttpRequest, HttpResponse, HttpStatus};
+use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus};
 use ringlane_protocol::MemcachedCommand;
 use ringlane_types::command::CommandSpec;
 use ringlane_types::log_limiter::LogKind;

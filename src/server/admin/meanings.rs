@@ -17,7 +17,7 @@ mod tests {
     /// By its source, since no one configuration has all the lines.
     #[test]
     fn every_line_that_can_be_described_has_a_meaning_and_no_other() {
-        let calls = include_str!("../../config/describe.rs").split("line(").skip(1);
+        let calls = include_str!("../../../crates/config/src/describe.rs").split("line(").skip(1);
         let names: Vec<_> = calls
             .filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next())
             .collect();

@@ -9,11 +9,11 @@ use serde_json::{Map, Value, json};
 
 use super::Admin;
 use crate::server::control_mesh::StatsRequest;
-use crate::server::http::{self, HttpRequest, HttpResponse, HttpStatus};
-use crate::stats::health::NodeStatus;
-use crate::stats::json::{self as stats_json, SCHEMA, TOPICS};
-use crate::stats::{self, Snapshot, Topic, distribution, memory, rates};
+use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use ringlane_cluster::view::View;
+use ringlane_metrics::stats::health::NodeStatus;
+use ringlane_metrics::stats::json::{self as stats_json, SCHEMA, TOPICS};
+use ringlane_metrics::stats::{self, Snapshot, Topic, distribution, memory, rates};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_ring::Ring;
 use ringlane_types::users::User;

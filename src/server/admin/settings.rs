@@ -8,11 +8,11 @@ use serde_json::{Map, Value, json};
 use super::login::Visitor;
 use super::reports::{bad_request, json_response};
 use super::{Admin, meanings};
-use crate::config::describe;
-use crate::config::live::{self, Assignment, LiveSetting, SettingChange};
-use crate::config::values::printable;
 use crate::server::control_mesh::StatsRequest;
-use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
+use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
+use ringlane_config::describe;
+use ringlane_config::live::{self, Assignment, LiveSetting, SettingChange};
+use ringlane_config::values::printable;
 use ringlane_protocol::resp::RespCommand;
 
 /// Longest body of a change in bytes; a longer one is refused unread.

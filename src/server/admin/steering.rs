@@ -11,8 +11,8 @@ use glommio::net::TcpStream;
 
 use super::Admin;
 use super::login::Visitor;
-use crate::server::http::{HttpRequest, HttpResponse, HttpStatus, Method};
-use crate::steering::SteeringRequest;
+use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
+use ringlane_admin::steering::SteeringRequest;
 use ringlane_protocol::MemcachedCommand;
 
 impl Admin {

@@ -5,10 +5,10 @@
 use super::Admin;
 use super::reports::json_response;
 use crate::server::control_mesh::StatsRequest;
-use crate::server::http::{self, HttpResponse, HttpStatus};
-use crate::stats::keyspace::KeysTopic;
-use crate::stats::tree;
+use ringlane_admin::http::{self, HttpResponse, HttpStatus};
 use ringlane_engine::{PrefixCounters, Survey};
+use ringlane_metrics::stats::keyspace::KeysTopic;
+use ringlane_metrics::stats::tree;
 use ringlane_types::key::Databases;
 use ringlane_types::users::{KeyUse, User};
 

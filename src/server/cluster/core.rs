@@ -10,13 +10,10 @@ use std::time::Duration;
 
 use log::Level;
 
-use crate::config::cluster::HotKeyConfig;
-use crate::config::{ClusterConfig, Config};
 use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use crate::server::core_state::CoreState;
 use crate::server::links::{LinkSettings, LinkTable};
 use crate::server::mesh::Mesh;
-use crate::server::net_ring::{NetEvent, NetRing};
 use crate::server::node::Node;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::frame::BODY_BYTES_MAX;
@@ -24,8 +21,11 @@ use ringlane_cluster::governor::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::peers::BreakerChange;
+use ringlane_config::cluster::HotKeyConfig;
+use ringlane_config::{ClusterConfig, Config};
 use ringlane_engine::Service;
 use ringlane_engine::cluster::NoPeers;
+use ringlane_sys::net_ring::{NetEvent, NetRing};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 

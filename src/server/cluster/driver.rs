@@ -26,14 +26,12 @@ use super::handshake_io::{self, EstablishError, Established};
 use super::members;
 use super::node_links::NodeLink;
 use super::sockets::ClusterSockets;
-use crate::config::ClusterConfig;
 use crate::server::control_mesh::ControlMesh;
 use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use crate::server::executor::take_turns;
 use crate::server::glommio_fd;
 use crate::server::links::NewLink;
 use crate::server::node::Node;
-use crate::stats::{ClusterView, GossipBytes};
 use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
 use ringlane_cluster::governor::{
     Governor, GovernorEffect, GovernorEvent, GovernorSettings, LogLine,
@@ -42,6 +40,8 @@ use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party};
 use ringlane_cluster::identity::{Identity, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
+use ringlane_config::ClusterConfig;
+use ringlane_metrics::stats::{ClusterView, GossipBytes};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
@@ -130,7 +130,7 @@ impl ClusterDriver {
             zone: config.zone.as_str().into(),
             core_count: node.config.core_count(),
         };
-        let mut governor = Governor::new(identity, settings, crate::server::random_seed());
+        let mut governor = Governor::new(identity, settings, ringlane_sys::random::random_seed());
         node.recovered.take().into_iter().for_each(|provenance| governor.restore(provenance));
         let (deadline_moved_sender, deadline_moves) = local_channel::new_bounded(1);
         let driver = Rc::new(Self {
@@ -141,7 +141,7 @@ impl ClusterDriver {
             state: RefCell::new(State {
                 governor,
                 effects: Vec::new(),
-                dialler: Dialler::new(key, core_count, crate::server::random_seed()),
+                dialler: Dialler::new(key, core_count, ringlane_sys::random::random_seed()),
                 node_links: HashMap::new(),
                 handshake_facts: HashMap::new(),
                 gossip: GossipBytes::default(),

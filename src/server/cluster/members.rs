@@ -7,15 +7,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::server::node::Node;
-use crate::stats::health::alive_and_needed;
-use crate::stats::slot_map::SlotMap;
-use crate::stats::{ClusterView, RingNodeView};
 use ringlane_cluster::governor::{Governor, MemberStatus};
 use ringlane_cluster::handshake::Party;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::roster::RosterMember;
+use ringlane_metrics::stats::health::alive_and_needed;
+use ringlane_metrics::stats::slot_map::SlotMap;
+use ringlane_metrics::stats::{ClusterView, RingNodeView};
 use ringlane_ring::NODES_MAX;
 
 /// The members as seen by the governor of node `me`. A node may shake hands before gossip reports

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
-use crate::config::Config;
+use ringlane_config::Config;
 
 /// Connections of other nodes waiting to be accepted.
 const BACKLOG: i32 = 256;

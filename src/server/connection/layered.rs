@@ -3,8 +3,8 @@
 use std::mem;
 
 use super::{Connection, Life};
-use crate::server::net_ring::SendBuffer;
 use crate::server::transport::Transport;
+use ringlane_sys::net_ring::SendBuffer;
 
 impl Connection {
     /// Takes what is due through the layer, to be sent, in `wire`. Also returns answers that have wholly

@@ -6,9 +6,9 @@ use std::mem;
 use std::rc::Rc;
 
 use crate::server::connection_memory::ConnectionMemory;
-use crate::server::net_ring;
 use ringlane_engine::BoundedOutput;
 use ringlane_protocol::Output;
+use ringlane_sys::net_ring;
 use ringlane_types::request::{ItemRef, Value};
 
 /// The output of one connection.

@@ -5,8 +5,8 @@
 use std::ops::RangeInclusive;
 
 use super::{Connection, Life, List, Receive};
-use crate::server::net_ring::NetRing;
 use ringlane_engine::Engine;
+use ringlane_sys::net_ring::NetRing;
 
 /// Number of receives after a long value during which another one is expected.
 const BULK_TURNS: u8 = 16;

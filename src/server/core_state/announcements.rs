@@ -13,8 +13,8 @@ use std::sync::Arc;
 use super::CoreState;
 use super::commands::redis_cluster::local_address;
 use crate::server::connection::{Life, List};
-use crate::stats::announcements::{moving, successors};
 use ringlane_cluster::link::ClientEndpoint;
+use ringlane_metrics::stats::announcements::{moving, successors};
 use ringlane_protocol::Decoder;
 use ringlane_protocol::resp::MovingEndpoint;
 

@@ -9,16 +9,14 @@ use super::{COMMAND_REQUESTS, CoreState};
 use crate::server::connection::{Connection, Life};
 use crate::server::core_message::{CoreMessage, CoreQuery, CoreReply, ItemsQuery, ReplyTo};
 use crate::server::mesh::Mesh;
-use crate::server::net_ring::Token;
 use crate::server::node::Node;
 use crate::server::shared_snapshots::SaveTicket;
-use crate::server::tls::Reload;
-use crate::server::{process, topology};
-use crate::stats::keyspace::KeysTopic;
-use crate::stats::rates::OutcomeHistory;
-use crate::stats::{CoreStats, Snapshot, Topic};
+use crate::server::{process_stats, topology};
 use listings::{CONNECTIONS_AT_ONCE, Listed, Listing};
 use ringlane_engine::{PrefixCounters, Survey, Transaction};
+use ringlane_metrics::stats::keyspace::KeysTopic;
+use ringlane_metrics::stats::rates::OutcomeHistory;
+use ringlane_metrics::stats::{CoreStats, Snapshot, Topic};
 use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand};
 use ringlane_protocol::command_stats::{CommandStats, Failure};
 use ringlane_protocol::compact::encode_topology;
@@ -28,6 +26,8 @@ use ringlane_protocol::{
     Output, Reply, ReplyForm, encode_admin, encode_stat, encode_stats_end, encode_stats_text,
 };
 use ringlane_shard::ReassignOutcome;
+use ringlane_sys::net_ring::Token;
+use ringlane_tls::Reload;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::{Data, DataWriter};
 use ringlane_types::key::Database;
@@ -451,13 +451,15 @@ impl CoreState {
                 let mut answer = Vec::new();
                 with_snapshot(&self.node, self.now, &cores, |snapshot| {
                     let snapshot = &Snapshot { redis_cluster, ..*snapshot };
-                    let text = crate::stats::info::render(Arguments(&sections), snapshot);
+                    let text =
+                        ringlane_metrics::stats::info::render(Arguments(&sections), snapshot);
                     DataWriter(&mut answer).bytes(text.as_bytes());
                 });
                 return self.answer_data(token, sequence, &answer);
             }
             Gather::Histograms(names) => {
-                let answer = crate::stats::latency::histograms(Arguments(&names), &cores);
+                let answer =
+                    ringlane_metrics::stats::latency::histograms(Arguments(&names), &cores);
                 return self.answer_data(token, sequence, &answer);
             }
             Gather::Report(write) => return self.answer_report(token, sequence, write, &cores),
@@ -486,7 +488,7 @@ impl CoreState {
         let (node, now) = (self.node.clone(), self.now);
         with_snapshot(&node, now, cores, |snapshot| {
             self.finish(token, sequence, &|reply, mut out| {
-                crate::stats::render(topic, snapshot, &mut |name, value| {
+                ringlane_metrics::stats::render(topic, snapshot, &mut |name, value| {
                     let (name, value) = (name.to_string(), value.to_string());
                     encode_stat(reply, name.as_bytes(), value.as_bytes(), &mut out);
                 });
@@ -558,7 +560,7 @@ fn with_snapshot(node: &Node, now: Instant, cores: &[CoreStats], look: impl FnOn
     look(&Snapshot {
         cluster: node.members().as_deref(),
         now,
-        process: &process::stats(node.clock.uptime()),
+        process: &process_stats::read(node.clock.uptime()),
         config: &node.settings(),
         knobs: &knobs,
         slow_log: &node.slow_log(),

@@ -8,9 +8,9 @@ use log::Level;
 use super::CoreState;
 use crate::server::connection::{Life, List};
 use crate::server::connection_memory::UNCOUNTED_BYTES;
-use crate::server::layer::{Established, LayerEvent, ReceiveOutcome, Steps};
 use crate::server::outbound::Outbound;
 use crate::server::transport::Transport;
+use ringlane_tls::layer::{Established, LayerEvent, ReceiveOutcome, Steps};
 use ringlane_types::log_limiter::LogKind;
 
 /// Capacity that the buffer for received bytes may retain.

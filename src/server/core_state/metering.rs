@@ -12,10 +12,10 @@ use std::time::Duration;
 use log::Level;
 
 use super::CoreState;
-use crate::config::{AddressLimits, ListenerKind, TransportKind};
 use crate::server::connection::{Connection, List};
 use crate::server::connection_memory::UNCOUNTED_BYTES;
 use crate::server::quota::{Owner, QuotaShare, Resource};
+use ringlane_config::{AddressLimits, ListenerKind, TransportKind};
 use ringlane_engine::Stop;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;

@@ -10,11 +10,11 @@ use std::fmt::Write;
 use log::Level;
 
 use super::CoreState;
-use crate::config::notifications::Notifications;
 use crate::server::core_message::CoreMessage;
 use crate::server::links::LinkTable;
 use crate::server::mesh::Mesh;
 use ringlane_cluster::coordinator::Coordinator;
+use ringlane_config::notifications::Notifications;
 use ringlane_pubsub::{BEHIND_SLOT, ChangedKey, ChangedKeys, PubSub};
 use ringlane_shard::ShardChange;
 use ringlane_types::channel::ChannelKind;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::CoreState;
 use crate::server::connection::{Connection, List};
-use crate::server::process;
+use ringlane_sys::process;
 use ringlane_types::time::Instant;
 
 /// A connection without progress for this long while others wait is closed.

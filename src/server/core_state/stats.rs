@@ -1,7 +1,7 @@
 //! The statistics of a core.
 
 use super::CoreState;
-use crate::stats::{CoreClusterStats, CoreStats, LinkCounters};
+use ringlane_metrics::stats::{CoreClusterStats, CoreStats, LinkCounters};
 use ringlane_types::key::Database;
 
 /// What a core's statistics say of its links and its net ring, which they cannot reach.

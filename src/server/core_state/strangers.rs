@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::CoreState;
 use crate::server::connection::List;
 use crate::server::connection_memory::UNCOUNTED_BYTES;
-use crate::server::net_ring::Token;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::time::Instant;
 
 /// How long a stranger may stay.

@@ -2,8 +2,8 @@
 
 use super::CoreState;
 use super::commands::clients::addresses;
-use crate::latency::{HandOver, SlowCalls, SlowEntry};
 use crate::server::connection::Input;
+use ringlane_metrics::latency::{HandOver, SlowCalls, SlowEntry};
 use ringlane_protocol::Decoder;
 
 /// Entries that a turn adds to the slow log; further slow calls are only counted. Each takes a lock and two

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::CoreState;
-use crate::latency::{StallCause, TurnTimer};
-use crate::server::process::thread_cpu_time;
+use ringlane_metrics::latency::{StallCause, TurnTimer};
+use ringlane_sys::process::thread_cpu_time;
 
 /// The times of a core's turns.
 #[derive(Default)]

@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::CoreState;
 use crate::server::connection::{Connection, List};
 use crate::server::connection_memory::UNCOUNTED_BYTES;
-use crate::server::net_ring::Token;
 use crate::server::outbound::{ConnectionOutbox, Outbound};
+use ringlane_sys::net_ring::Token;
 
 /// An upload without progress for this long is refused in favour of others.
 const STANDING_AFTER: Duration = Duration::from_secs(1);

@@ -16,9 +16,9 @@ use super::{CoreState, LONG_LINE_BYTES, QUANTUM_MIN, TURN_REQUESTS};
 use crate::server::connection::{Connection, Input, Life, List};
 use crate::server::connection_memory::Waiters;
 use crate::server::outbound::{ConnectionOutbox, Outbound};
-use crate::server::process;
 use ringlane_engine::{Awaited, BoundedOutput, WORK_WEIGHT};
 use ringlane_protocol::resp::ends_pause;
+use ringlane_sys::process;
 use ringlane_types::time::Instant;
 use room_queue::{RoomQueue, Standing};
 

@@ -3,7 +3,7 @@
 use std::os::fd::AsRawFd;
 
 use super::{LINKS_FROM, LinkTable};
-use crate::server::net_ring::{NetRing, Token};
+use ringlane_sys::net_ring::{NetRing, Token};
 
 impl LinkTable {
     /// Sends the frames that have waited for no more than `synced`. Those of this turn wait `until` a position, if any.

@@ -3,7 +3,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::server::net_ring::NetRingConfig;
 use ringlane_cluster::frame::HEAD_BYTES;
 use ringlane_cluster::handshake::{Handshake, HandshakeStep, Party};
 use ringlane_cluster::keys::AuthKey;
@@ -12,6 +11,7 @@ use ringlane_cluster::membership::Terms;
 use ringlane_cluster::message::Message;
 use ringlane_cluster::quorum::Replication;
 use ringlane_ring::RingParameters;
+use ringlane_sys::net_ring::NetRingConfig;
 
 const SETTINGS: LinkSettings =
     LinkSettings { queue_bytes_max: 4096, message_bytes_max: 1 << 20, bytes_max: 64 << 20 };

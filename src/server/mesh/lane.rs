@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use rtrb::{Consumer, Producer, RingBuffer};
 
-use crate::config::CONNECTION_SLOTS;
-use crate::latency::LatencyHistogram;
 use crate::server::core_message::ReplyTo;
-use crate::server::net_ring::Token;
+use ringlane_config::CONNECTION_SLOTS;
+use ringlane_metrics::latency::LatencyHistogram;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::request::Consistency;
 
 /// Bytes before each message: see [`Head`].

@@ -9,11 +9,11 @@ use std::sync::{Arc, MutexGuard};
 use log::Level;
 
 use super::{Node, level_filter};
-use crate::config::Config;
-use crate::config::live::{self, Assignment, SettingChange};
-use crate::server::doorbell::Doorbell;
-use crate::server::host;
 use ringlane_cluster::quorum::AgreedQuorums;
+use ringlane_config::Config;
+use ringlane_config::live::{self, Assignment, SettingChange};
+use ringlane_sys::doorbell::Doorbell;
+use ringlane_sys::host;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
 

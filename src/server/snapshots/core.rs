@@ -5,9 +5,9 @@ use std::mem;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use crate::server::node::Node;
-use crate::stats::persistence::LoadTally;
 use loading::Load;
 use ringlane_engine::{Engine, Service};
+use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::CoreSummary;
 use ringlane_types::time::Instant;
 

@@ -9,11 +9,11 @@ use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
 use super::core::{LoadTerms, Order};
-use super::directory::{self, Generation};
 use super::{Keeper, LOOK_EVERY, shared};
 use crate::server::node::Node;
-use crate::stats::persistence::LoadTally;
+use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::{LoadSelection, LoadVerdict, SavedRecord, SnapshotManifest};
+use ringlane_sys::snapshot_directory::{self as directory, Generation};
 use ringlane_types::hash::core_of;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant as WallTime;

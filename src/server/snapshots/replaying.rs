@@ -10,13 +10,14 @@ use std::time::Instant;
 use super::core::{JournalStart, Order};
 use super::saving::Unsaved;
 use super::{Keeper, directory, shared};
-use crate::server::journal::{JournalDirectory, JournalKeeper, Unsettled};
+use crate::server::journal::{JournalKeeper, Unsettled};
 use crate::server::node::Node;
-use crate::stats::persistence::LoadTally;
 use ringlane_journal::{
     JournalBase, JournalFault, JournalLayout, JournalRecord, JournalRecovery, JournalReplay,
 };
+use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::SnapshotManifest;
+use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_types::hash::core_of;
 use ringlane_types::key::{Database, Databases};
 

@@ -4,18 +4,17 @@
 //! is gone from the snapshot, whichever core had it.
 
 use std::io;
-use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::core::{Handover, Order, emptied};
-use super::direct::DirectWriter;
-use super::directory::{self, MANIFEST};
 use super::{Keeper, LOOK_EVERY, shared};
-use crate::config::size::Size;
 use crate::server::node::Node;
-use crate::server::random_seed;
+use ringlane_config::size::Size;
 use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest, SnapshotOrigin};
+use ringlane_sys::direct_file::DirectWriter;
+use ringlane_sys::random::random_seed;
+use ringlane_sys::snapshot_directory::{self as directory};
 use ringlane_types::time::Instant as WallTime;
 
 /// How much of a delay is made up for by writing faster.
@@ -97,7 +96,7 @@ impl Keeper {
             files,
         };
         writers.iter_mut().try_for_each(|writer| writer.out_mut().finish())?;
-        write_manifest(&path, &manifest)?;
+        directory::write_manifest(&path, &manifest)?;
         Ok(manifest)
     }
 
@@ -150,10 +149,4 @@ impl Keeper {
         }
         Ok(files.into_iter().flatten().collect())
     }
-}
-
-pub(super) fn write_manifest(snapshot: &Path, manifest: &SnapshotManifest) -> io::Result<()> {
-    let mut file = directory::create(&snapshot.join(MANIFEST))?;
-    io::Write::write_all(&mut file, &manifest.encode())?;
-    file.sync_all()
 }

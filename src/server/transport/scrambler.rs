@@ -6,7 +6,7 @@
 
 use std::mem;
 
-use crate::server::layer::{Layer, ReceiveOutcome, Steps};
+use ringlane_tls::layer::{Layer, ReceiveOutcome, Steps};
 
 const HELLO: u8 = 1;
 const DATA: u8 = 2;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use ringlane_harness::transcript::{Kind, Transcript};
 
 use super::scrambler::Scrambler;
-use crate::config::{Config, TransportKind};
-use crate::server::layer::{Layer, ReceiveOutcome, Steps};
 use crate::server::{StartedCores, host, listener, start_cores};
+use ringlane_config::{Config, TransportKind};
+use ringlane_tls::layer::{Layer, ReceiveOutcome, Steps};
 
 /// Longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -36,7 +36,7 @@ impl Server {
         let open = |core| {
             let mut listeners = listener::open(&config, core).expect("the port is free");
             for listener in &mut listeners {
-                listener.kind.transport = TransportKind::Scrambled;
+                listener.kind.transport = TransportKind::Tls;
             }
             listeners
         };

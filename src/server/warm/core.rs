@@ -7,12 +7,12 @@ use std::time::Instant;
 
 use super::holder::Holder;
 use crate::server::node::Node;
-use crate::server::prefault::{self, Prefaulter};
 use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
 use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome};
 use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
+use ringlane_sys::prefault::{self, Prefaulter};
 use ringlane_types::time::Instant as WallTime;
 
 /// The lasting memory of a node.

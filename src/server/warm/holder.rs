@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 
-use super::mapping::{self, MemoryFile};
-use crate::config::MemoryPlace;
+use ringlane_config::MemoryPlace;
+use ringlane_sys::mapping::{self, MemoryFile};
 
 /// The name of the file in its directory, and in systemd's store.
 const FILE_NAME: &str = "memory";

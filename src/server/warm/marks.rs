@@ -6,7 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-use crate::config::Config;
+use ringlane_config::Config;
 use ringlane_snapshot::RunMark;
 
 /// The marks of the last processes in the directories of this one, which has locked them.

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
-use super::mapping;
-use crate::server::prefault;
 use ringlane_shard::{LastingMemory, Remains};
 use ringlane_snapshot::SavedRecord;
+use ringlane_sys::mapping;
+use ringlane_sys::prefault;
 use ringlane_types::DatabaseMap;
 use ringlane_types::hash::core_of;
 use ringlane_types::key::Databases;

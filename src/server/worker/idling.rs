@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Worker;
-use crate::server::net_ring::WaitLimit;
+use ringlane_sys::net_ring::WaitLimit;
 
 /// How long an idle core waits for other cores to complete a batch of answers before it sends the
 /// available ones. About one turn of a busy core: one send instead of two.

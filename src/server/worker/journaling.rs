@@ -15,11 +15,11 @@ use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 
 use super::Worker;
-use crate::config::Fsync;
-use crate::latency::StallCause;
 use crate::server::core_state::CoreState;
 use crate::server::shared_journal::SharedJournal;
+use ringlane_config::Fsync;
 use ringlane_journal::JournalLane;
+use ringlane_metrics::latency::StallCause;
 use ringlane_types::time::Instant;
 
 /// One core's end of the journal.

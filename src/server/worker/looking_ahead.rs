@@ -4,7 +4,7 @@
 //! has many such connections, whose waits can overlap just as well.
 
 use super::Worker;
-use crate::server::net_ring::NetEvent;
+use ringlane_sys::net_ring::NetEvent;
 
 /// With fewer events there is too little to overlap.
 const EVENTS_MIN: usize = 4;

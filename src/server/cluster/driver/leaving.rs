@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use futures_lite::future::or;
 
 use super::ClusterDriver;
-use crate::config::ClusterConfig;
 use crate::server::control_mesh::StatsRequest;
 use ringlane_cluster::governor::GovernorEvent;
+use ringlane_config::ClusterConfig;
 use ringlane_shard::Gauges;
 
 /// Interval between progress counts.

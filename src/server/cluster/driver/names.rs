@@ -9,12 +9,12 @@ use std::time::Duration;
 use futures_lite::future::or;
 
 use super::ClusterDriver;
-use crate::config::ClusterConfig;
-use crate::config::node_address::NodeAddress;
 use crate::server::control_mesh::ControlMesh;
 use crate::server::node::Node;
-use crate::stats::ClusterView;
 use ringlane_cluster::governor::GovernorEvent;
+use ringlane_config::ClusterConfig;
+use ringlane_config::node_address::NodeAddress;
+use ringlane_metrics::stats::ClusterView;
 
 /// Pause between look-ups of a node that belongs to no cluster.
 const PAUSE_ALONE: Duration = Duration::from_secs(1);

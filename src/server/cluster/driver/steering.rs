@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_lite::future::or;
 
 use super::ClusterDriver;
-use crate::server::secret_file;
-use crate::steering::{SteeringCommand, SteeringRequest};
+use ringlane_admin::steering::{SteeringCommand, SteeringRequest};
 use ringlane_cluster::governor::{GovernorEvent, SteeringRefusal};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::view::View;
 use ringlane_ring::WEIGHT_MAX;
+use ringlane_sys::secret_file;
 use ringlane_types::log_limiter::LogKind;
 
 /// Longest wait for a decision of the members; a change that they put off takes effect later.

@@ -7,8 +7,8 @@
 use super::walks::{Collected, Frame, Walk};
 use crate::server::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};
 use crate::server::core_state::CoreState;
-use crate::server::random_seed;
 use ringlane_protocol::resp::Scan;
+use ringlane_sys::random::random_seed;
 use ringlane_types::data::{Data, DataItem, DataWriter};
 use ringlane_types::glob::Pattern;
 use ringlane_types::key::Database;

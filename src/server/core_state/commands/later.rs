@@ -5,10 +5,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{self, Duration};
 
-use crate::config::Config;
 use crate::server::core_state::CoreState;
-use crate::server::net_ring::Token;
 use crate::server::{StartedCores, host, listener, start_cores};
+use ringlane_config::Config;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::time::Instant;
 
 const LATER: Duration = Duration::from_secs(1);

@@ -13,11 +13,13 @@ use crate::server::core_message::{CoreMessage, CoreQuery, ItemsQuery};
 use crate::server::core_state::CoreState;
 use crate::server::listener::Listener;
 use crate::server::mesh::Mesh;
-use crate::server::net_ring::Token;
-use crate::stats::{ConnectionAddress, ConnectionState, ConnectionStats, render_connections};
+use ringlane_metrics::stats::{
+    ConnectionAddress, ConnectionState, ConnectionStats, render_connections,
+};
 use ringlane_protocol::text::Dump;
 use ringlane_protocol::{Output, Reply, ReplyForm, encode_stat, encode_stats_end};
 use ringlane_shard::ScanCursor;
+use ringlane_sys::net_ring::Token;
 
 /// Items that a core lists before it continues serving.
 const ITEMS_AT_ONCE: u32 = 64;

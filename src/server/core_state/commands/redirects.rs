@@ -9,9 +9,9 @@ use super::resp_queries::{client_id, place_of};
 use crate::server::core_message::{CoreMessage, CoreQuery, Recipient, ReplyTo};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
-use crate::server::net_ring::Token;
 use ringlane_protocol::resp::{Tracking, TrackingMode};
 use ringlane_pubsub::Redirected;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::call::Arguments;
 
 /// Bytes of pushes that a turn sends off, and what each counts besides its own.

@@ -8,7 +8,7 @@ use super::plan::CommandPlan;
 use crate::server::connection::Connection;
 use crate::server::core_message::KeySlots;
 use crate::server::core_state::CoreState;
-use crate::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
+use ringlane_metrics::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
 use ringlane_protocol::admin_command::AdminAnswer;
 use ringlane_protocol::resp::ClusterQuery;
 use ringlane_types::data::DataWriter;

@@ -1,16 +1,16 @@
 //! Commands of Redis' protocol about the node and the connection that are answered with data.
 
-use crate::config::Config;
-use crate::config::live::{LIVE, redis};
-use crate::latency::SlowLog;
 use crate::server::core_message::ReplyTo;
-use crate::server::net_ring::Token;
 use crate::server::node::Node;
-use crate::stats::info::{REDIS_VERSION, eviction_name, mode_name};
-use crate::stats::slow_log;
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_config::Config;
+use ringlane_config::live::{LIVE, redis};
+use ringlane_metrics::latency::SlowLog;
+use ringlane_metrics::stats::info::{REDIS_VERSION, eviction_name, mode_name};
+use ringlane_metrics::stats::slow_log;
 use ringlane_protocol::resp::SlowLogQuery;
 use ringlane_ring::slot_of;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::glob::Pattern;
@@ -109,7 +109,7 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
         ("busy-reply-threshold", config.scripts.busy_after.as_millis().to_string()),
         ("lua-time-limit", config.scripts.busy_after.as_millis().to_string()),
         ("databases", config.limits().databases.to_string()),
-        ("latency-monitor-threshold", (crate::latency::STALL_MICROS / 1000).to_string()),
+        ("latency-monitor-threshold", (ringlane_metrics::latency::STALL_MICROS / 1000).to_string()),
         ("list-compress-depth", "0".to_owned()),
         ("loglevel", redis::log_level_name(config.log).to_owned()),
         ("maxclients", config.connections_max.to_string()),
@@ -127,7 +127,7 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
             settings.extend(setting.value(&config).map(|value| (setting.name, value)));
         }
     }
-    for (old, new) in crate::config::thresholds::OLD_NAMES {
+    for (old, new) in ringlane_config::thresholds::OLD_NAMES {
         let value = settings.iter().find(|(name, _)| *name == new).map(|it| it.1.clone());
         settings.extend(value.map(|value| (old, value)));
     }

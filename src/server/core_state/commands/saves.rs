@@ -5,9 +5,9 @@ use std::mem;
 
 use super::plan::CommandPlan;
 use crate::server::core_state::CoreState;
-use crate::server::net_ring::Token;
 use crate::server::shared_snapshots::SaveTicket;
 use ringlane_protocol::resp::SaveQuery;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::data::DataWriter;
 
 impl CoreState {

@@ -5,11 +5,11 @@ use super::{Gather, PendingCommand, with_snapshot};
 use crate::server::core_message::{CoreMessage, CoreQuery};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
-use crate::server::net_ring::Token;
-use crate::stats::keyspace::KeysTopic;
-use crate::stats::{CoreStats, Snapshot, tree};
 use ringlane_engine::{PrefixCounters, Survey};
+use ringlane_metrics::stats::keyspace::KeysTopic;
+use ringlane_metrics::stats::{CoreStats, Snapshot, tree};
 use ringlane_protocol::{encode_stat, encode_stats_end};
+use ringlane_sys::net_ring::Token;
 use ringlane_types::data::DataWriter;
 
 impl CoreState {

@@ -16,9 +16,9 @@ use crate::server::connection::Outgoing;
 use crate::server::core_message::{CoreMessage, CoreQuery, Slice};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
-use crate::server::net_ring::Token;
 use ringlane_engine::BoundedOutput;
 use ringlane_protocol::Output;
+use ringlane_sys::net_ring::Token;
 use ringlane_types::data::DataWriter;
 
 /// Most bytes that one answer may collect.

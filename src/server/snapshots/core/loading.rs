@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use super::{CoreSnapshots, LoadTerms};
 use crate::server::node::Node;
-use crate::server::prefault::Prefaulter;
 use crate::server::snapshots::shared;
-use crate::stats::persistence::LoadTally;
 use ringlane_engine::{Engine, Service};
+use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_shard::LoadOutcome;
+use ringlane_sys::prefault::Prefaulter;
 use ringlane_types::time::Instant;
 
 /// How long connections wait before they are told that the node is loading.

@@ -1,0 +1,108 @@
+//! How a connection to a running node is made: plain, or with TLS.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64ct::{Base64, Encoding};
+use clap::Args;
+use ringlane_config::tls::CertificateFiles;
+use ringlane_sys::secret_file;
+use ringlane_tls::pem_files;
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use zeroize::Zeroizing;
+
+/// Longest wait for an answer; a healthy node answers within milliseconds.
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Longest file with a login in bytes.
+const LOGIN_BYTES_MAX: usize = 2048;
+
+/// A connection.
+pub(super) trait Stream: Read + Write {}
+impl<T: Read + Write> Stream for T {}
+
+/// What connecting takes besides an address.
+#[derive(Args, Debug)]
+pub(super) struct Dialling {
+    /// Use TLS, and trust the authorities in this PEM file
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+    /// PEM file with a client certificate, where the node wants one
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_cert: Option<PathBuf>,
+    /// PEM file with its private key [default: the certificate's file]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+    /// File with a line USER:PASSWORD, for a node with users
+    #[arg(long, value_name = "FILE")]
+    login_file: Option<PathBuf>,
+}
+
+impl Dialling {
+    /// With these authorities and this login, and without a certificate of its own.
+    pub(super) fn of(tls_ca: Option<PathBuf>, login_file: Option<PathBuf>) -> Self {
+        Self { tls_ca, tls_cert: None, tls_key: None, login_file }
+    }
+
+    /// `USER:PASSWORD`, if a login was given.
+    pub(super) fn login(&self) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
+        let Some(path) = &self.login_file else { return Ok(None) };
+        let unusable = |why| io::Error::other(format!("--login-file {} {why}", path.display()));
+        let login = secret_file::read(path, LOGIN_BYTES_MAX).map_err(unusable)?;
+        let line = login.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
+        Ok(Some(line.to_vec().into()))
+    }
+
+    /// What logs in at an admin port, if a login was given.
+    pub(super) fn authorization(&self) -> io::Result<Option<String>> {
+        Ok(self.login()?.map(|login| format!("Basic {}", Base64::encode_string(&login))))
+    }
+
+    /// Connects to `HOST:PORT`, or to a unix socket, which is never encrypted. With TLS the node's certificate must
+    /// be valid for that host. `patience` is for each read.
+    pub(super) fn connect(&self, address: &str, patience: Duration) -> io::Result<Box<dyn Stream>> {
+        if address.starts_with(['/', '.']) {
+            let socket = UnixStream::connect(address)?;
+            socket.set_read_timeout(Some(patience))?;
+            socket.set_write_timeout(Some(PATIENCE))?;
+            return Ok(Box::new(socket));
+        }
+        // `localhost` is often ::1 first, where a node does not listen by default.
+        let mut socket = Err(io::Error::other("the name has no address"));
+        for target in address.to_socket_addrs()? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&target, PATIENCE));
+        }
+        let mut socket = socket?;
+        socket.set_read_timeout(Some(patience))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_nodelay(true)?;
+        let Some(authorities) = &self.tls_ca else { return Ok(Box::new(socket)) };
+        let config = self.tls_config(authorities).map_err(io::Error::other)?;
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let tls = ClientConnection::new(Arc::new(config), name.map_err(io::Error::other)?);
+        let mut tls = tls.map_err(io::Error::other)?;
+        let failed = |error| io::Error::other(format!("the TLS handshake failed: {error}"));
+        tls.complete_io(&mut socket).map_err(failed)?;
+        Ok(Box::new(StreamOwned::new(tls, socket)))
+    }
+
+    fn tls_config(&self, authorities: &Path) -> Result<ClientConfig, String> {
+        let authorities = pem_files::authorities(authorities)?;
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has ciphers for them")
+            .with_root_certificates(authorities);
+        let Some(chain) = self.tls_cert.clone() else { return Ok(config.with_no_client_auth()) };
+        let key = self.tls_key.clone().unwrap_or_else(|| chain.clone());
+        let own = pem_files::certified_key(&CertificateFiles { chain, key })?;
+        Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+    }
+}

@@ -1,0 +1,237 @@
+//! The settings of snapshots, and `ringlane snapshot`, which but for `save` works on their files without a node.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use ringlane_config::SnapshotConfig;
+use ringlane_snapshot::{FORMAT_VERSION, SnapshotManifest, SnapshotOrigin};
+use ringlane_sys::snapshot_directory::{self as directory, Generation};
+use ringlane_types::ValueType;
+use ringlane_types::time::{Deadline, Instant};
+
+use super::CliError;
+use super::asking::Asker;
+use super::operate::NodeArguments;
+use super::settings::{Settings, take_given};
+use super::transfer::{SourceArguments, importing};
+
+mod merging;
+
+/// The settings of snapshots, if they are taken.
+pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, CliError> {
+    let Some(directory) = settings.snapshot_dir.as_ref().or(settings.log_dir.as_ref()) else {
+        if settings.serve_while_loading == Some(true) {
+            return Err(CliError(
+                "--serve-while-loading has no effect alone: give --snapshot-dir too".into(),
+            ));
+        }
+        let given = [
+            ("every", settings.snapshot_every.is_some()),
+            ("keep", settings.snapshot_keep.is_some()),
+            ("rate", settings.snapshot_rate.is_some()),
+            ("compression", settings.snapshot_compression.is_some()),
+            ("max-age", settings.snapshot_max_age.is_some()),
+            ("strict", settings.snapshot_strict == Some(true)),
+        ];
+        return match given.into_iter().find(|(_, is_given)| *is_given) {
+            Some((name, _)) => Err(CliError(format!(
+                "--snapshot-{name} has no effect alone: give --snapshot-dir too"
+            ))),
+            None => Ok(None),
+        };
+    };
+    let mut config = SnapshotConfig {
+        schedule: settings.snapshot_every.clone().unwrap_or_default(),
+        age_max: settings.snapshot_max_age.map(|age| age.0),
+        is_strict: settings.snapshot_strict.unwrap_or(false),
+        serves_while_loading: settings.serve_while_loading.unwrap_or(false),
+        ..SnapshotConfig::new(directory.clone())
+    };
+    take_given! { settings => config:
+        snapshot_keep => keep;
+        snapshot_rate => bytes_per_second;
+        snapshot_compression => compression;
+    }
+    Ok(Some(config))
+}
+
+/// What can be done with snapshots.
+#[derive(Debug, Subcommand)]
+pub(super) enum SnapshotCommand {
+    /// Have a running node take a snapshot, and wait until it is on its disk.
+    Save(NodeArguments),
+    /// Write one snapshot with the items of several; of a key in more than one, the newest counts.
+    Merge {
+        /// Where it goes: the --snapshot-dir of a node that is not running.
+        directory: PathBuf,
+        /// Snapshots, or directories of which the newest is meant.
+        #[arg(required = true)]
+        sources: Vec<PathBuf>,
+    },
+    /// Write a snapshot with the items of an RDB file, or of a running Redis or memcached.
+    Import {
+        /// Where it goes: the --snapshot-dir of a node that is not running.
+        directory: PathBuf,
+        #[command(flatten)]
+        source: Box<SourceArguments>,
+    },
+    /// Decode an RDB file, on behalf of an import.
+    #[command(hide = true)]
+    TryRdb {
+        /// The file.
+        file: PathBuf,
+    },
+    /// List snapshots by their manifests, the newest last.
+    Ls {
+        /// What was given as --snapshot-dir, or one snapshot in it.
+        directory: PathBuf,
+    },
+    /// Read snapshots to their last byte; exit code 1 if one is faulty.
+    Verify {
+        /// What was given as --snapshot-dir, or one snapshot in it.
+        directory: PathBuf,
+    },
+    /// Read the newest snapshot, and count its records by database and type.
+    Inspect {
+        /// What was given as --snapshot-dir, or one snapshot in it.
+        directory: PathBuf,
+    },
+}
+
+/// What a command prints.
+pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
+    match command {
+        SnapshotCommand::Save(node) => {
+            Asker::save(node.port())?;
+            Ok(if node.wants_json() { "{\"saved\":true}\n" } else { "saved\n" }.into())
+        }
+        SnapshotCommand::Merge { directory, sources } => {
+            let newest =
+                sources.iter().map(|path| find(path).map(|mut all| all.remove(all.len() - 1)));
+            newest.collect::<Result<_, _>>().and_then(|sources| merging::merge(directory, sources))
+        }
+        SnapshotCommand::Import { directory, source } => importing::import(directory, source),
+        SnapshotCommand::TryRdb { file } => {
+            super::transfer::rdb::try_rdb(file);
+            Ok(String::new())
+        }
+        SnapshotCommand::Ls { directory } => {
+            find(directory).map(|all| all.iter().map(list).collect())
+        }
+        SnapshotCommand::Verify { directory } => find(directory).and_then(|all| verify(&all)),
+        SnapshotCommand::Inspect { directory } => {
+            find(directory).and_then(|all| inspect(&all[all.len() - 1]))
+        }
+    }
+    .map_err(CliError)
+}
+
+/// The snapshots in or at `path`: at least one.
+fn find(path: &Path) -> Result<Vec<Generation>, String> {
+    let mut found = directory::generations(path)?;
+    if found.is_empty() {
+        found.extend(Generation::at(path.to_owned()));
+    }
+    if found.is_empty() {
+        return Err(format!(
+            "there is no snapshot in {}: name what a node has as --snapshot-dir",
+            path.display()
+        ));
+    }
+    Ok(found)
+}
+
+fn list(generation: &Generation) -> String {
+    generation.manifest().map_or_else(|fault| fault + "\n", |manifest| line(generation, &manifest))
+}
+
+fn line(generation: &Generation, manifest: &SnapshotManifest) -> String {
+    format!(
+        "{}  {}  {} items  {} bytes  {}\n",
+        generation.path.display(),
+        date(manifest.ended),
+        manifest.total(|file| file.summary.items),
+        manifest.total(|file| file.bytes),
+        match (manifest.origin == SnapshotOrigin::default(), manifest.is_final) {
+            (true, _) => "imported or merged",
+            (_, true) => "at shutdown",
+            (_, false) => "while serving",
+        },
+    )
+}
+
+fn date(time: Instant) -> String {
+    let time = jiff::Timestamp::from_second(time.as_secs() as i64);
+    time.map_or_else(|_| "at an impossible time".into(), |time| time.to_string())
+}
+
+fn verify(all: &[Generation]) -> Result<String, String> {
+    let check = |generation: &Generation| {
+        let manifest = generation.manifest()?;
+        (0..manifest.files.len())
+            .try_for_each(|core| generation.read(&manifest, core, |_| true, |_, _| {}))?;
+        Ok(format!("{} is sound", generation.path.display()))
+    };
+    let outcomes: Vec<Result<String, String>> = all.iter().map(check).collect();
+    let is_sound = outcomes.iter().all(Result::is_ok);
+    let lines: Vec<_> = outcomes.into_iter().map(|it| it.unwrap_or_else(|fault| fault)).collect();
+    if is_sound { Ok(lines.join("\n") + "\n") } else { Err(lines.join("\nringlane: ")) }
+}
+
+fn inspect(generation: &Generation) -> Result<String, String> {
+    let manifest = generation.manifest()?;
+    let (mut kinds, mut deletions, mut void) = (BTreeMap::new(), 0, 0);
+    for (core, file) in manifest.files.iter().enumerate() {
+        generation.read(
+            &manifest,
+            core,
+            |_| true,
+            |number, record| {
+                let stored = record.key.database.index();
+                match record.item {
+                    _ if number < file.summary.flushed[stored] => void += 1,
+                    None => deletions += 1,
+                    // A cluster's tombstone.
+                    Some(item) if item.deadline == Deadline::PAST => {}
+                    Some(item) => {
+                        let kind = (
+                            manifest.files[0].summary.shown[stored].number(),
+                            item.value_type as u8,
+                        );
+                        let [items, expiring, bytes] = kinds.entry(kind).or_insert([0; 3]);
+                        *items += usize::from(item.is_last);
+                        *expiring += usize::from(item.is_last && !item.deadline.is_never());
+                        *bytes += record.content.len();
+                    }
+                }
+            },
+        )?;
+    }
+    let mut text = line(generation, &manifest);
+    let (release, begun, cores) = (&manifest.release, date(manifest.begun), manifest.files.len());
+    let _ = writeln!(
+        text,
+        "format {FORMAT_VERSION}, by ringlane {release} running since {}",
+        date(manifest.boot)
+    );
+    let _ = writeln!(
+        text,
+        "begun {begun}; cores: {cores}; memory in use: {} bytes",
+        manifest.total(|file| file.summary.memory_bytes)
+    );
+    let SnapshotOrigin { node, ring, hash_seed } = &manifest.origin;
+    let node = match node.as_str() {
+        "" => "no cluster".into(),
+        _ => format!("node {} in ring {ring}", super::values::printable(node)),
+    };
+    let _ = writeln!(text, "{node}; hash seed {hash_seed:016x}");
+    let _ = writeln!(text, "while it was taken: {deletions} deletions, {void} records flushed");
+    let _ = writeln!(text, "database  type         items    with a TTL  bytes of values");
+    for ((database, kind), [items, expiring, bytes]) in kinds {
+        let name = ValueType::from_bits(kind).name();
+        let _ = writeln!(text, "{database:>8}  {name:<6}{items:>12}{expiring:>14}{bytes:>17}");
+    }
+    Ok(text)
+}

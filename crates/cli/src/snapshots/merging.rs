@@ -1,0 +1,62 @@
+//! `ringlane snapshot merge`: one snapshot with the items of several.
+
+use std::path::Path;
+
+use crate::transfer::wall_time;
+use ringlane_snapshot::{
+    LoadSelection, LoadVerdict, MergeChoice, RecordPlace, SavedRecord, SnapshotManifest,
+};
+use ringlane_sys::snapshot_builder::SnapshotBuilder;
+use ringlane_sys::snapshot_directory::Generation;
+use ringlane_types::key::Database;
+use ringlane_types::time::Instant;
+
+/// Writes the items of `sources` as the newest snapshot in `directory`.
+pub(super) fn merge(directory: &Path, sources: Vec<Generation>) -> Result<String, String> {
+    let with_manifest = |it: Generation| it.manifest().map(|manifest| (it, manifest));
+    let mut sources = sources.into_iter().map(with_manifest).collect::<Result<Vec<_>, _>>()?;
+    sources.sort_by_key(|(_, manifest)| manifest.ended);
+    let (mut builder, now) = (SnapshotBuilder::new(directory)?, wall_time());
+    let mut choice = MergeChoice::new(sources.iter().all(|(_, it)| !it.origin.node.is_empty()));
+    read_all(&sources, now, |place, record| {
+        choice.note(place, record);
+        Ok(())
+    })?;
+    read_all(&sources, now, |place, record| match choice.keeps(place, record, now) {
+        true => builder.put(record),
+        false => Ok(()),
+    })?;
+    let begun = sources.iter().map(|(_, manifest)| manifest.begun).min().unwrap_or(now);
+    let (path, items) = builder.finish(begun, now)?;
+    Ok(format!("merged {items} items of {} snapshots into {}\n", sources.len(), path.display()))
+}
+
+/// Shows the records that a node would load, in the databases where clients would find them.
+fn read_all(
+    sources: &[(Generation, SnapshotManifest)],
+    now: Instant,
+    mut show: impl FnMut(RecordPlace, &SavedRecord<'_>) -> Result<(), String>,
+) -> Result<(), String> {
+    for (from, (generation, manifest)) in sources.iter().enumerate() {
+        let selection = LoadSelection::new(manifest, u64::MAX, Database::COUNT_MAX as u8, now);
+        let flush_due = manifest.files[0].summary.flush_due;
+        for file in 0..manifest.files.len() {
+            let mut outcome = Ok(());
+            let take = |number, mut record: SavedRecord<'_>| {
+                if let LoadVerdict::Take(database) = selection.judge(file, number, &record)
+                    && outcome.is_ok()
+                {
+                    record.key.database = database;
+                    // A flush that is still to come concerns only the items of its own node.
+                    if let Some(item) = &mut record.item {
+                        item.deadline = item.deadline.min(flush_due[database.index()]);
+                    }
+                    outcome = show((from, number), &record);
+                }
+            };
+            generation.read(manifest, file, |_| true, take)?;
+            outcome?;
+        }
+    }
+    Ok(())
+}

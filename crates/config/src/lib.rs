@@ -1,0 +1,574 @@
+//! All settings and limits, as valid values that are checked once and passed down.
+//!
+//! A [`Config`] is the complete configuration of one node: command line, configuration file and
+//! host facts are merged before it exists (the server's command line does that), so no code that
+//! uses it queries the host again or has defaults of its own. It is plain data; [`Config::check`]
+//! states the relations between its fields. Refused: a struct with private fields and a builder,
+//! since tests want `Config { port, ..Config::tiny() }` and all fields are read everywhere.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+mod address_limits;
+mod client_limits;
+pub mod cluster;
+pub mod describe;
+pub mod descriptors;
+mod journal;
+pub mod listener;
+pub mod live;
+mod logging;
+mod memory;
+pub mod node_address;
+pub mod notifications;
+pub mod reload;
+mod scripts;
+pub mod size;
+mod slow_log;
+mod snapshots;
+pub mod thresholds;
+pub mod tls;
+pub mod values;
+mod warm;
+
+pub use address_limits::AddressLimits;
+pub use cluster::ClusterConfig;
+pub use journal::{Fsync, JournalConfig};
+pub use listener::{ListenerKind, ListenerReach, TransportKind};
+pub use logging::{LogFormat, LogLevel};
+use notifications::Notifications;
+use ringlane_protocol::Limits;
+use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::request::Consistency;
+use ringlane_types::users::Users;
+pub use scripts::ScriptConfig;
+use size::Size;
+pub use slow_log::SlowLogConfig;
+pub use snapshots::{SnapshotConfig, SnapshotSchedule};
+use tls::TlsConfig;
+pub use warm::{MemoryPlace, WarmConfig};
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+
+/// memcached's port.
+pub const PORT: u16 = 11211;
+/// Default memory for items in bytes, on a host with at least four times as much.
+pub const MEMORY_BYTES: u64 = GIB;
+/// By default memory can be raised to this many times what a node begins with, for which its pages are sized.
+pub const MEMORY_GROWTH: u64 = 16;
+/// Minimum memory of one core in bytes: two slab pages.
+pub const CORE_MEMORY_BYTES_MIN: u64 = 2 * MIB;
+/// Maximum memory of one core in bytes: the reach of 32-bit chunk positions in units of 8 bytes.
+pub const CORE_MEMORY_BYTES_MAX: u64 = 32 * GIB;
+/// Smallest and largest item size limit in bytes.
+pub const ITEM_BYTES_MAX_RANGE: (u64, u64) = (KIB, GIB);
+/// Default maximum of concurrent connections, as far as the open file limit allows.
+pub const CONNECTIONS_MAX: u32 = 10_000;
+/// Default memory for keys whose values clients keep, in bytes.
+pub const TRACKING_MEMORY_BYTES: u64 = 64 * MIB;
+/// Default memory for connection buffers in bytes.
+pub const CONNECTION_MEMORY_BYTES: u64 = 64 * MIB;
+/// Minimum of it per core in bytes: one answer of the default item size limit.
+pub const CORE_CONNECTION_MEMORY_BYTES_MIN: u64 = MIB;
+/// What each core has of it by default at least: room for several values of the default maximum size.
+pub const CORE_CONNECTION_MEMORY_BYTES: u64 = 4 * MIB;
+/// Maximum number of cores of one node.
+pub const CORES_MAX: usize = 256;
+/// Maximum connections of a node: half of the slots that the net ring's 24 bits can number; the
+/// other half is for links to other nodes.
+pub const CONNECTION_SLOTS: u32 = 1 << 23;
+
+/// Longest busy-poll, so that a typo does not burn a CPU forever.
+pub const BUSY_POLL_MAX: Duration = Duration::from_millis(10);
+/// Longest wait for further requests.
+pub const GATHER_MAX: Duration = Duration::from_millis(1);
+
+/// The complete configuration of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// Listen addresses for TCP clients, all with [`Config::port`]. May be empty if there is a
+    /// [`Config::unix_socket`].
+    pub listen: Vec<IpAddr>,
+    /// TCP port of the listen addresses. Never 0.
+    pub port: u16,
+    /// Addresses with another port than that, which offer the same. The additional ports below are not opened there.
+    pub further_addresses: Vec<SocketAddr>,
+    /// A TCP port of the listen addresses that speaks Redis' protocol only.
+    pub redis_port: Option<u16>,
+    /// An additional port that serves items over HTTP.
+    pub http_port: Option<u16>,
+    /// Whether that port shows Redis' cluster mode: clients are told which node answers for which slots. In
+    /// a cluster the ring hash must be `slots`.
+    pub redis_cluster: bool,
+    /// First of one extra TCP port per core that reaches only that core: core `i` has this + `i`.
+    pub shard_ports: Option<u16>,
+    /// Unix socket for clients on the same host.
+    pub unix_socket: Option<UnixSocket>,
+    /// Connections waiting to be accepted on each listener; the kernel caps it at
+    /// `net.core.somaxconn`.
+    pub backlog: u32,
+    /// The CPU of each core, in core order. A CPU listed twice runs two cores.
+    pub cpus: Vec<usize>,
+    /// Memory in bytes for items and index, all cores together.
+    pub memory_bytes: u64,
+    /// To which that can be raised while the node runs; addresses are reserved for it. `None` for no more.
+    pub memory_bytes_max: Option<u64>,
+    /// A `maxmemory` of less than any node needs, while a client has set one: all that may take memory is refused.
+    pub starved_bytes: Option<u64>,
+    /// The zone that CONFIG SET has given to a standalone node, which only tells it; empty for none.
+    pub told_zone: String,
+    /// Most items, all cores together. `None` for as many as fit.
+    pub items_max: Option<u32>,
+    /// Allocate all of that memory at startup and lock it into RAM.
+    pub lock_memory: bool,
+    /// Size limit of a value in Redis' protocol; in the others of key, value and about 50 bytes, as
+    /// memcached counts. A store of a larger one is answered as too large.
+    pub item_bytes_max: u32,
+    /// Which item is evicted when memory is full.
+    pub eviction: Eviction,
+    /// How `lfu` counts uses.
+    pub lfu: LfuConfig,
+    /// Up to which size collections stay packed.
+    pub thresholds: Thresholds,
+    /// Number of databases that clients can select, 1 to 16.
+    pub databases: u8,
+    /// Those that are kept whole on one core and one preference list. Never the first.
+    pub pinned_databases: Databases,
+    /// Scripts and functions.
+    pub scripts: ScriptConfig,
+    /// TTL of items stored without one. `None` keeps them forever.
+    pub default_ttl: Option<Duration>,
+    /// Concurrent connections of the whole node. One more gets an error and is closed.
+    pub connections_max: u32,
+    /// How many of them may be to [`Config::redis_port`], so that its clients leave some to others. `None`
+    /// is all.
+    pub redis_connections_max: Option<u32>,
+    /// What the clients at one address may use.
+    pub per_address: AddressLimits,
+    /// Memory in bytes for connection buffers: unsent answers, values in transit from other cores,
+    /// values being received for them, buffered input. Each core has an equal share. When it is
+    /// used up, long answers wait, long values are refused, and connections that hold some but make
+    /// no progress for a second are closed.
+    pub connection_memory_bytes: u64,
+    /// Memory in bytes for keys whose values clients keep. With more, they are told to forget some.
+    pub tracking_memory_bytes: u64,
+    /// A connection that has sent nothing for this long is closed. `None` disables it.
+    pub idle_timeout: Option<Duration>,
+    /// Users who may log in. `None` lets everybody do everything.
+    pub auth_file: Option<AuthFile>,
+    /// `None` if no port is encrypted.
+    pub tls: Option<TlsConfig>,
+    /// Longest busy-poll of a core after its last work before it sleeps; zero sleeps at once. An
+    /// upper bound: a core polls only while requests arrive often enough for it to pay off.
+    pub busy_poll: Duration,
+    /// Longest wait of a core with many connections and time to spare for further requests, to answer them
+    /// together; zero answers each at once.
+    pub gather: Duration,
+    /// Address that serves statistics and health over HTTP.
+    pub admin: Option<SocketAddr>,
+    /// Which calls are logged as slow, at first.
+    pub slow_log: SlowLogConfig,
+    /// Log level.
+    pub log: LogLevel,
+    /// The form of its lines.
+    pub log_format: LogFormat,
+    /// memcached's verbosity, 0 to 2, as `stats settings` shows it.
+    pub verbosity: u8,
+    /// What clients may do besides reading and writing items.
+    pub permissions: Permissions,
+    /// Requests are counted per key prefix, which ends at this byte, from startup. `None` counts
+    /// them by `:` once a client enables it.
+    pub prefix_delimiter: Option<u8>,
+    /// What subscribers are told of changed keys.
+    pub notifications: Notifications,
+    /// File that holds the process id while the node runs.
+    pub pid_file: Option<PathBuf>,
+    /// Snapshots; `None` for a node that keeps nothing on disk.
+    pub snapshots: Option<SnapshotConfig>,
+    /// The log of writes; `None` for a node without one.
+    pub journal: Option<JournalConfig>,
+    /// Memory that outlives the process.
+    pub warm: Option<WarmConfig>,
+    /// Bounds of every queue and buffer.
+    pub queues: Queues,
+    /// Cluster settings. `None` for a standalone node.
+    pub cluster: Option<ClusterConfig>,
+}
+
+/// The file with the users of a node, and what it held at startup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthFile {
+    /// Where it is read again. `None` for the one user of `--requirepass`.
+    pub path: Option<PathBuf>,
+    /// Its users.
+    pub users: Users,
+}
+
+/// A unix domain socket to listen on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnixSocket {
+    /// Path in the file system.
+    pub path: PathBuf,
+    /// Its permission bits: 0o700 admits only the server's user, as memcached does.
+    pub mode: u32,
+}
+
+/// What clients may do besides reading and writing items.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Permissions {
+    /// CAS tokens are returned and compared (memcached's `-C` disables it).
+    pub cas: bool,
+    /// `flush_all` (`-F` disables it).
+    pub flush: bool,
+    /// `shutdown` (`-A` enables it).
+    pub shutdown: bool,
+    /// Listing keys: `lru_crawler metadump`, `mgdump`, `stats cachedump`, KEYS, SCAN (`-X` disables it).
+    pub dump: bool,
+    /// `watch` and MONITOR (`-W` disables them, and so does `-X`).
+    pub watch: bool,
+}
+
+impl Default for Permissions {
+    fn default() -> Self {
+        Self { cas: true, flush: true, shutdown: false, dump: true, watch: true }
+    }
+}
+
+/// Bounds of every queue and buffer of one core, each with what happens when it is reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Queues {
+    /// Bytes of the ring from one core to another, a power of two; there are cores x (cores - 1)
+    /// of them. When it is full, the sender holds back the connection that wants to send.
+    pub mesh_ring_bytes: u32,
+    /// Receive buffers of a core, a power of two, at most 32,768. When all are in use, receiving
+    /// pauses until one is returned.
+    pub receive_buffers: u16,
+    /// Bytes of one receive buffer. Longer bodies are received straight into their item.
+    pub receive_buffer_bytes: u32,
+    /// Unsent answer bytes of one connection; beyond, nothing more is read from it.
+    pub output_bytes_max: u32,
+    /// Bytes of one connection's answers that wait for earlier ones or are in transit from other
+    /// cores; beyond, no more of its input is parsed. The answer to its oldest request comes on
+    /// top.
+    pub pipeline_bytes_max: u32,
+    /// Requests of one connection that other cores have not answered yet; beyond, no more of its
+    /// input is parsed.
+    pub pipeline_depth_max: u32,
+    /// Longest line in bytes; a longer one closes the connection.
+    pub line_bytes_max: u32,
+    /// Longest `get` or `gets` line, and command of Redis, in bytes; a longer one closes the connection.
+    pub multiget_line_bytes_max: u32,
+    /// Most words of a command of Redis; more close the connection.
+    pub words_max: u32,
+    /// Data blocks of at least this many bytes are received straight into their item.
+    pub body_bytes_streamed: u32,
+    /// Bytes of a core's table of channels and patterns with their subscribers; beyond, a subscription
+    /// is refused with an error.
+    pub subscription_bytes_max: u32,
+    /// Different patterns that connections of a core may subscribe to; a further one is refused with an
+    /// error. Each message is compared with all of them.
+    pub patterns_max: u32,
+    /// Bytes of messages that may wait for one subscriber. One that falls further behind is closed. All
+    /// of a core may have a quarter of its connection memory wait; beyond, the slowest are closed.
+    pub subscriber_bytes_max: u64,
+}
+
+impl Default for Queues {
+    fn default() -> Self {
+        let limits = Limits::default();
+        Self {
+            mesh_ring_bytes: 256 << 10,
+            receive_buffers: 256,
+            receive_buffer_bytes: 16 << 10,
+            output_bytes_max: 256 << 10,
+            pipeline_bytes_max: 1 << 20,
+            pipeline_depth_max: 1024,
+            line_bytes_max: limits.line_bytes_max as u32,
+            multiget_line_bytes_max: limits.multiget_line_bytes_max as u32,
+            words_max: limits.words_max as u32,
+            body_bytes_streamed: limits.body_bytes_streamed,
+            subscription_bytes_max: 28 << 20,
+            patterns_max: 1024,
+            subscriber_bytes_max: 8 << 20,
+        }
+    }
+}
+
+impl Queues {
+    /// The default bounds for `core_count` cores: the number of rings between cores grows with the
+    /// square of it, so each ring shrinks, down to 32 KiB, to keep their total below 64 MiB.
+    pub fn for_cores(core_count: usize) -> Self {
+        let pairs = (core_count * core_count.saturating_sub(1)).max(1) as u64;
+        let fair = (64 * MIB / pairs).clamp(32 * KIB, 256 * KIB);
+        let mesh_ring_bytes = 1 << fair.ilog2();
+        Self { mesh_ring_bytes, ..Self::default() }
+    }
+}
+
+impl Default for Config {
+    /// The documented defaults as far as they do not depend on the host: one core on CPU 0.
+    fn default() -> Self {
+        Self {
+            listen: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)],
+            port: PORT,
+            further_addresses: Vec::new(),
+            redis_port: None,
+            http_port: None,
+            redis_cluster: false,
+            shard_ports: None,
+            unix_socket: None,
+            backlog: 1024,
+            cpus: vec![0],
+            memory_bytes: MEMORY_BYTES,
+            memory_bytes_max: None,
+            starved_bytes: None,
+            told_zone: String::new(),
+            items_max: None,
+            lock_memory: false,
+            item_bytes_max: Limits::default().item_bytes_max,
+            eviction: Eviction::default(),
+            lfu: LfuConfig::default(),
+            thresholds: Thresholds::default(),
+            databases: Database::COUNT_MAX as u8,
+            pinned_databases: Databases::NONE,
+            scripts: ScriptConfig::default(),
+            default_ttl: None,
+            connections_max: CONNECTIONS_MAX,
+            redis_connections_max: None,
+            per_address: AddressLimits::default(),
+            connection_memory_bytes: CONNECTION_MEMORY_BYTES,
+            tracking_memory_bytes: TRACKING_MEMORY_BYTES,
+            idle_timeout: None,
+            auth_file: None,
+            tls: None,
+            busy_poll: Duration::from_micros(50),
+            gather: Duration::ZERO,
+            admin: None,
+            slow_log: SlowLogConfig::default(),
+            log: LogLevel::Info,
+            log_format: LogFormat::Text,
+            verbosity: 0,
+            permissions: Permissions::default(),
+            prefix_delimiter: None,
+            notifications: Notifications::default(),
+            pid_file: None,
+            snapshots: None,
+            journal: None,
+            warm: None,
+            queues: Queues::default(),
+            cluster: None,
+        }
+    }
+}
+
+impl Config {
+    /// The smallest sensible node, which reaches every limit soon.
+    #[cfg(test)]
+    pub fn tiny() -> Self {
+        Self {
+            memory_bytes: CORE_MEMORY_BYTES_MIN,
+            item_bytes_max: 64 << 10,
+            connections_max: 16,
+            queues: Queues {
+                mesh_ring_bytes: 4 << 10,
+                receive_buffers: 4,
+                receive_buffer_bytes: 512,
+                output_bytes_max: 4 << 10,
+                pipeline_bytes_max: 16 << 10,
+                pipeline_depth_max: 8,
+                multiget_line_bytes_max: 8 << 10,
+                body_bytes_streamed: 1 << 10,
+                ..Queues::default()
+            },
+            ..Self::default()
+        }
+    }
+
+    /// Number of cores, at least one.
+    pub fn core_count(&self) -> usize {
+        self.cpus.len()
+    }
+
+    /// The zone of the node, if it has one.
+    pub fn zone(&self) -> Option<&str> {
+        let zone = self.cluster.as_ref().map_or(&self.told_zone, |cluster| &cluster.zone);
+        Some(&zone[..]).filter(|zone| !zone.is_empty())
+    }
+
+    /// The settings of each core's shard: an equal part of the memory.
+    pub fn shard(&self) -> ShardConfig {
+        ShardConfig {
+            memory_bytes: self.memory_bytes / self.core_count() as u64,
+            item_bytes_max: self.item_bytes_max,
+            eviction: self.eviction,
+        }
+    }
+
+    /// Each core's part of the connection memory, in bytes.
+    fn core_connection_memory(&self) -> usize {
+        (self.connection_memory_bytes / self.core_count() as u64) as usize
+    }
+
+    /// The limits of the protocol decoders.
+    pub fn limits(&self) -> Limits {
+        let replication =
+            self.cluster.as_ref().map(|cluster| cluster.replication).unwrap_or_default();
+        let quorums = std::array::from_fn(|code| {
+            let consistency = Consistency::from_code(code as u8).expect("codes count from 0");
+            (replication.reads_for(consistency), replication.writes_for(consistency))
+        });
+        Limits {
+            quorums,
+            item_bytes_max: self.item_bytes_max,
+            line_bytes_max: self.queues.line_bytes_max as usize,
+            multiget_line_bytes_max: self.queues.multiget_line_bytes_max as usize,
+            words_max: self.queues.words_max as usize,
+            body_bytes_streamed: self.queues.body_bytes_streamed,
+            transaction_bytes_max: self.core_connection_memory() / 4,
+            databases: self.databases,
+            pinned: self.pinned_databases,
+        }
+    }
+
+    /// Bytes of the keys for whose elements clients of a core may wait. Beyond, a wait for many is refused.
+    pub fn wait_bytes_max(&self) -> usize {
+        self.core_connection_memory() / 4
+    }
+
+    /// Connections of a core that may have yet to log in. When there are more, the oldest is closed.
+    pub fn strangers_max(&self) -> usize {
+        (self.connections_max as usize / 2 / self.core_count()).max(1)
+    }
+
+    /// Whether the node knows passwords or keys.
+    pub fn has_secrets(&self) -> bool {
+        let has_cluster_key = self.cluster.as_ref().is_some_and(|cluster| cluster.key.is_some());
+        self.auth_file.is_some() || self.tls.is_some() || has_cluster_key
+    }
+
+    /// The port that reaches only core `core`, if shard ports are configured.
+    pub fn shard_port(&self, core: usize) -> Option<u16> {
+        self.shard_ports.map(|base| base + core as u16)
+    }
+
+    /// Rejects the first unusable setting. A configuration that passes needs no further checks,
+    /// except against the host.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let core_count = self.core_count();
+        require(core_count > 0, || "no cores: name at least one CPU or one core".into())?;
+        require(core_count <= CORES_MAX, || {
+            format!("{core_count} cores are too many: a node has at most {CORES_MAX}")
+        })?;
+        self.check_addresses()?;
+        self.check_memory()?;
+        self.scripts.check()?;
+        self.journal.iter().try_for_each(|it| it.check(self.snapshots.as_ref()))?;
+        self.snapshots.iter().try_for_each(|it| it.check(self.cluster.is_some()))?;
+        require(self.connections_max > 0, || {
+            "0 connections would serve no client: allow at least 1".into()
+        })?;
+        require(self.connections_max <= CONNECTION_SLOTS, || {
+            format!(
+                "{} connections are too many: a node has at most {CONNECTION_SLOTS}",
+                self.connections_max
+            )
+        })?;
+        let least = CORE_CONNECTION_MEMORY_BYTES_MIN * self.core_count() as u64;
+        require(self.connection_memory_bytes >= least, || {
+            format!(
+                "{} of connection memory is too little: give at least {} per core, {} in total",
+                Size(self.connection_memory_bytes),
+                Size(CORE_CONNECTION_MEMORY_BYTES_MIN),
+                Size(least)
+            )
+        })?;
+        let least = 2 * u64::from(self.item_bytes_max);
+        require(self.per_address.memory_bytes.is_none_or(|bytes| bytes >= least), || {
+            format!("--address-memory must hold two items: give at least {}", Size(least))
+        })?;
+        require(self.backlog > 0, || "a backlog of 0 accepts no client: use at least 1".into())?;
+        require(self.busy_poll <= BUSY_POLL_MAX, || {
+            format!(
+                "busy polling for {} µs wastes CPU time: use at most {} µs",
+                self.busy_poll.as_micros(),
+                BUSY_POLL_MAX.as_micros()
+            )
+        })?;
+        require(self.gather <= GATHER_MAX, || {
+            format!("--gather delays requests too long: use at most {}", GATHER_MAX.as_micros())
+        })?;
+        require((1..=Database::COUNT_MAX as u8).contains(&self.databases), || {
+            format!(
+                "{} databases are out of range: use 1 to {}",
+                self.databases,
+                Database::COUNT_MAX
+            )
+        })?;
+        let can_be_pinned = |database: Database| (1..self.databases).contains(&database.number());
+        require(self.pinned_databases.iter().all(can_be_pinned), || {
+            format!("--pinned-databases: use numbers above 0 and below {}", self.databases)
+        })?;
+        require(self.default_ttl != Some(Duration::ZERO), || {
+            "a default TTL of 0 would expire every item at once: omit it for no TTL".into()
+        })?;
+        require(self.idle_timeout != Some(Duration::ZERO), || {
+            "an idle timeout of 0 would close every connection at once: omit it for none".into()
+        })?;
+        self.slow_log.check()?;
+        if let Some(cluster) = &self.cluster {
+            self.check_cluster(cluster)?;
+        }
+        self.queues.check()
+    }
+
+    fn check_cluster(&self, cluster: &ClusterConfig) -> Result<(), ConfigError> {
+        cluster.check()?;
+        let port = cluster.listen.port();
+        require(!self.is_client_address(cluster.listen), || {
+            format!("cluster port {port} is also a client port: use another")
+        })
+    }
+}
+
+impl Queues {
+    fn check(&self) -> Result<(), ConfigError> {
+        require(self.mesh_ring_bytes.is_power_of_two() && self.mesh_ring_bytes >= 1024, || {
+            format!("a mesh ring of {} bytes is not a power of two from 1024", self.mesh_ring_bytes)
+        })?;
+        let buffers = self.receive_buffers;
+        require(buffers.is_power_of_two() && buffers <= 32_768, || {
+            format!("{buffers} receive buffers are not a power of two up to 32768")
+        })?;
+        require(self.receive_buffer_bytes >= 256, || {
+            format!("receive buffers of {} bytes are below 256", self.receive_buffer_bytes)
+        })?;
+        self.check_client_limits()?;
+        require(self.pipeline_depth_max > 0, || {
+            "a pipeline depth of 0 admits no request: allow at least 1".into()
+        })
+    }
+}
+
+/// Why a configuration cannot be used: one sentence that names the value and the fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigError(String);
+
+impl fmt::Display for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ConfigError {}
+
+fn require(holds: bool, sentence: impl FnOnce() -> String) -> Result<(), ConfigError> {
+    if holds { Ok(()) } else { Err(ConfigError(sentence())) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! The latest calls that took long, of all cores and protocols.
+//!
+//! Of a call's arguments only the beginning of its first key is ever known here: no value and no password.
+
+use std::collections::VecDeque;
+
+use arrayvec::ArrayVec;
+
+use ringlane_config::SlowLogConfig;
+use ringlane_protocol::command_stats::CommandId;
+use ringlane_types::time::Instant;
+
+/// Bytes of a key that are kept.
+pub(super) const KEY_BYTES_MAX: usize = 64;
+
+/// Calls of one command that arrived and were answered together, and took long.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlowCalls {
+    /// The command.
+    pub command: CommandId,
+    /// How many.
+    pub count: u32,
+    /// The beginning of the first one's first key; empty if it has none.
+    pub key: ArrayVec<u8, KEY_BYTES_MAX>,
+    /// The length of that key.
+    pub key_bytes: u32,
+    /// Bytes of the receive that brought them, and of the rest of a long value.
+    pub received_bytes: u32,
+    /// Microseconds from their arrival to the turn that decoded them: their connection was held back.
+    pub queued_micros: u32,
+    /// Microseconds from the beginning of that turn to that of the turn in which their answers left.
+    pub waited_micros: u32,
+    /// Whether their answers were still to come when they had been decoded: from another core or node, or
+    /// once there was room. Otherwise these were written, and waited for a send.
+    pub were_pending: bool,
+    /// Microseconds of that last turn, which served other connections too.
+    pub turn_micros: u32,
+}
+
+impl SlowCalls {
+    /// Their whole time in microseconds.
+    pub fn micros(&self) -> u64 {
+        [self.queued_micros, self.waited_micros, self.turn_micros].map(u64::from).iter().sum()
+    }
+}
+
+/// Slow calls, and whose they were.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlowEntry {
+    /// The calls.
+    pub calls: SlowCalls,
+    /// When their answers left.
+    pub at: Instant,
+    /// The core of their connection.
+    pub core: u32,
+    /// The client's address.
+    pub client: String,
+    /// The beginning of what it calls itself; empty if nothing.
+    pub client_name: String,
+    /// Bytes of the send with their answers, and perhaps others.
+    pub sent_bytes: u64,
+}
+
+/// The slow log of a node.
+#[derive(Clone, Debug, Default)]
+pub struct SlowLog {
+    config: SlowLogConfig,
+    /// The latest first.
+    entries: VecDeque<SlowEntry>,
+    /// Entries that it ever had.
+    added: u64,
+}
+
+impl SlowLog {
+    /// An empty one.
+    pub fn new(config: SlowLogConfig) -> Self {
+        Self { config, ..Self::default() }
+    }
+
+    /// Its settings.
+    pub fn config(&self) -> SlowLogConfig {
+        self.config
+    }
+
+    /// Changes them. The oldest entries go if there are too many.
+    pub fn configure(&mut self, config: SlowLogConfig) {
+        self.config = config;
+        self.entries.truncate(config.entries_max as usize);
+    }
+
+    /// Adds an entry, in the place of the oldest if it is full.
+    pub fn add(&mut self, entry: SlowEntry) {
+        self.entries.push_front(entry);
+        self.entries.truncate(self.config.entries_max as usize);
+        self.added += 1;
+    }
+
+    /// Forgets all entries. Their numbers are not used again.
+    pub fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    /// The entries with their numbers, the latest first.
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = (u64, &SlowEntry)> {
+        self.entries.iter().enumerate().map(|(age, entry)| (self.added - 1 - age as u64, entry))
+    }
+}

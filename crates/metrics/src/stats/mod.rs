@@ -1,0 +1,423 @@
+//! A node's statistics: gathered from all cores and rendered under memcached's names.
+//!
+//! Cores count separately and share nothing, so a request for statistics gathers one [`CoreStats`]
+//! from each and adds them up here. Rendering produces name and value pairs through a callback, so
+//! that the text protocol, the classic binary one and the admin page share it. Names and their
+//! order are memcached's, since dashboards know them; where this server has nothing to count, the
+//! value is a constant. Ringlane's own statistics are under `stats cores`, so that tools that count
+//! memcached's names are not surprised.
+
+use std::fmt::{Arguments, Write};
+use std::time::Duration;
+
+use crate::latency::{LatencyReport, LoopReport, SlowLog};
+use ringlane_cluster::hot_keys::HotKey;
+use ringlane_config::Config;
+use ringlane_protocol::admin_command::MemcachedKnobs;
+use ringlane_protocol::command_stats::CommandStats;
+use ringlane_pubsub::MessageCounters;
+use ringlane_shard::counters::Counters;
+use ringlane_shard::{ClassStats, Gauges, UsageByType};
+use ringlane_types::counters;
+use ringlane_types::key::Database;
+use ringlane_types::time::Instant;
+
+pub mod announcements;
+mod classes;
+mod cluster;
+mod cluster_figures;
+mod commands;
+mod connections;
+mod cores;
+pub mod distribution;
+mod general;
+pub mod health;
+mod hot_keys;
+pub mod info;
+pub mod json;
+pub mod keyspace;
+mod kind;
+pub mod latency;
+mod loops;
+pub mod memory;
+pub mod persistence;
+pub mod prometheus;
+pub mod rates;
+mod settings;
+pub mod slot_map;
+pub mod slow_log;
+pub mod stalls;
+pub mod tree;
+
+pub use cluster::{ClusterView, GossipBytes, RingNodeView};
+pub use cluster_figures::{CoreClusterStats, LinkCounters};
+pub use connections::{
+    ConnectionAddress, ConnectionState, ConnectionStats, render as render_connections,
+};
+pub use hot_keys::url_encoded;
+
+counters! {
+    /// Connection events of one core since startup or since `stats reset`.
+    pub struct ConnectionCounters {
+        /// Bytes received from clients.
+        bytes_read,
+        /// Bytes sent to clients.
+        bytes_written,
+        /// Connections ever accepted.
+        total_connections,
+        /// Connections refused because the limit was reached.
+        rejected_connections,
+        /// Times a connection yielded to others after using up its share of a turn.
+        conn_yields,
+        /// Times receiving paused because all receive buffers were in use.
+        read_buf_oom,
+        /// flush_all commands, refused ones included.
+        cmd_flush,
+        /// Connections closed by the idle timeout.
+        idle_kicks,
+        /// Connections closed because they held memory that others waited for and made no progress.
+        stalled_kicks,
+        /// Long values refused, and connections closed in the middle of a very long line, because
+        /// connection memory was used up.
+        uploads_refused,
+        /// Lines written for clients of watch and MONITOR.
+        log_watcher_sent,
+        /// Lines that such clients have missed because they read too slowly.
+        log_watcher_skipped,
+        /// Authentication attempts.
+        auth_cmds,
+        /// Failed authentication attempts.
+        auth_errors,
+        /// Requests refused because their user lacked a right.
+        access_denials,
+        /// Connections and logins that were refused, or closed, for the quota of their address or user.
+        quota_refusals,
+        /// Times that a connection had to wait because its user was above its rate.
+        quota_waits,
+        /// Connections closed because they had not finished their handshake and logged in in time, had to make
+        /// room for others, or left too many answers unread.
+        strangers_closed,
+        /// Successful TLS handshakes of clients.
+        tls_handshakes,
+        /// TLS handshakes that resumed a session.
+        tls_resumptions,
+        /// Failed TLS handshakes of clients.
+        tls_handshake_errors,
+    }
+}
+
+/// One core's part of the statistics.
+#[derive(Clone, Debug, Default)]
+pub struct CoreStats {
+    /// Counters of its shard.
+    pub counters: Counters,
+    /// Changes that clients have made to its items since the start; wraps.
+    pub changes: u64,
+    /// Counters of its connections.
+    pub connections: ConnectionCounters,
+    /// Counts of commands.
+    pub commands: CommandStats,
+    /// How long they took.
+    pub latency: LatencyReport,
+    /// How long its turns took, and its stalls.
+    pub loop_times: LoopReport,
+    /// Messages of channels.
+    pub messages: MessageCounters,
+    /// Connections that have subscribed to channels.
+    pub subscribers: u64,
+    /// Connections that have said `watch` or MONITOR.
+    pub watchers: u64,
+    /// Connections that are told of changes of keys.
+    pub trackers: u64,
+    /// Keys of whose changes they are told because they have read them.
+    pub tracked_keys: u64,
+    /// Current state of its shard.
+    pub gauges: Gauges,
+    /// Its items of each type.
+    pub types: UsageByType,
+    /// How its commands have ended lately.
+    pub recent: rates::RecentOutcomes,
+    /// Live items of each of its databases.
+    pub database_items: [u64; Database::COUNT_MAX],
+    /// Items with a deadline of each, including flushed ones whose memory is still to be reclaimed.
+    pub expiring_items: [u64; Database::COUNT_MAX],
+    /// Most bytes that its items and their index have had, as seen a few times a second.
+    pub peak_bytes: u64,
+    /// Connections that wait for an element or for replicas.
+    pub blocked_clients: u64,
+    /// Its slab classes, at least those with pages.
+    pub classes: Vec<ClassStats>,
+    /// Open connections.
+    pub curr_connections: u64,
+    /// Connection memory in use, in bytes.
+    pub connection_bytes: u64,
+    /// Peak of it.
+    pub connection_bytes_peak: u64,
+    /// Receive buffers of the core.
+    pub receive_buffers: u64,
+    /// Bytes of those buffers.
+    pub receive_buffer_bytes: u64,
+    /// Bytes of unused receive buffers.
+    pub receive_buffer_bytes_free: u64,
+    /// Requests of its own connections that its own shard answered.
+    pub local_requests: u64,
+    /// Requests handed to other cores.
+    pub forwarded_requests: u64,
+    /// Requests answered for other cores.
+    pub served_requests: u64,
+    /// Time spent working.
+    pub busy: Duration,
+    /// CPU time of the longest turn since the counters were reset; measured only while the log
+    /// level is debug or trace.
+    pub longest_turn: Duration,
+    /// Completions of its net ring that named no operation under way and were ignored. Other than
+    /// zero they are a fault of the server or of the kernel.
+    pub stale_completions: u64,
+    /// Time spent waiting for work, polling included.
+    pub idle: Duration,
+    /// Time spent polling.
+    pub polled: Duration,
+    /// The keys that its connections ask for most.
+    pub asked_keys: Vec<HotKey>,
+    /// Its cluster statistics, on a node of a cluster.
+    pub cluster: Option<Box<CoreClusterStats>>,
+}
+
+/// Facts about the process.
+#[derive(Clone, Debug, Default)]
+pub struct ProcessStats {
+    /// Process id.
+    pub pid: u32,
+    /// Time since startup.
+    pub uptime: Duration,
+    /// CPU time in user mode.
+    pub user: Duration,
+    /// CPU time in the kernel.
+    pub system: Duration,
+    /// Its memory, if the kernel tells.
+    pub resident: Option<Resident>,
+}
+
+/// The memory of the process as the kernel counts it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Resident {
+    /// In RAM.
+    pub bytes: u64,
+    /// The most that ever was.
+    pub peak_bytes: u64,
+    /// In swap.
+    pub swapped_bytes: u64,
+}
+
+/// All statistics at one moment.
+#[derive(Clone, Copy)]
+pub struct Snapshot<'a> {
+    /// When it was taken.
+    pub now: Instant,
+    /// The process.
+    pub process: &'a ProcessStats,
+    /// The node's configuration.
+    pub config: &'a Config,
+    /// Settings changed by clients since.
+    pub knobs: &'a MemcachedKnobs,
+    /// The latest slow calls.
+    pub slow_log: &'a SlowLog,
+    /// Log verbosity, 0 to 2.
+    pub verbosity: u32,
+    /// Time of the last flush_all, or zero: items written before it are invalid.
+    pub flushed_at: Instant,
+    /// Tells this start of the node from others.
+    pub boot: ringlane_cluster::identity::Boot,
+    /// When the first of the TLS certificates expires, in Unix seconds.
+    pub certificate_expiry: Option<u64>,
+    /// Its snapshots on disk, if it takes any.
+    pub persistence: Option<&'a persistence::SnapshotStatus>,
+    /// All cores, in order.
+    pub cores: &'a [CoreStats],
+    /// The members, on a node of a cluster.
+    pub cluster: Option<&'a ClusterView>,
+    /// Listeners and connections; needed for [`Topic::Connections`] only.
+    pub connections: &'a [ConnectionStats],
+    /// The scripts and functions that the node knows.
+    pub scripts: ringlane_scripts::ScriptCounts,
+    /// Whether the client that asks sees Redis' cluster mode.
+    pub redis_cluster: bool,
+}
+
+/// How many keys a database has.
+struct DatabaseKeys {
+    all: u64,
+    /// Those with a deadline.
+    expiring: u64,
+}
+
+impl Snapshot<'_> {
+    fn database_keys(&self, database: Database) -> DatabaseKeys {
+        let at = database.index();
+        DatabaseKeys {
+            all: self.sum(|core| core.database_items[at]),
+            expiring: self.sum(|core| core.expiring_items[at].min(core.database_items[at])),
+        }
+    }
+
+    /// Current memory limit for items in bytes.
+    fn memory_bytes(&self) -> u64 {
+        self.config.memory_bytes
+    }
+
+    /// Current limit of connections.
+    fn connections_max(&self) -> u32 {
+        self.config.connections_max
+    }
+
+    /// Seconds after which idle connections are closed now, 0 for never.
+    fn idle_timeout_seconds(&self) -> u64 {
+        self.config.idle_timeout.map_or(0, |timeout| timeout.as_secs())
+    }
+
+    /// The commands of all cores.
+    fn commands(&self) -> CommandStats {
+        let mut commands = CommandStats::default();
+        self.cores.iter().for_each(|core| commands.add(&core.commands));
+        commands
+    }
+
+    /// Adds up one statistic of all cores.
+    fn sum(&self, figure: impl Fn(&CoreStats) -> u64) -> u64 {
+        self.cores.iter().map(figure).sum()
+    }
+}
+
+/// Topic of a `stats` command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    /// No argument: general statistics.
+    General,
+    /// `settings`: the node's configuration.
+    Settings,
+    /// `items`: items by slab class.
+    Items,
+    /// `slabs`: memory by slab class.
+    Slabs,
+    /// `sizes`: items by size, which is not supported.
+    Sizes,
+    /// `conns`: listeners and connections.
+    Connections,
+    /// `cores`: Ringlane's own statistics, per core.
+    Cores,
+    /// `commands`: Ringlane's own statistics, per command.
+    Commands,
+    /// `latency`: how long calls took, lately and per command.
+    Latency,
+    /// `slowlog`: the latest calls that took long.
+    SlowLog,
+    /// `cluster`: members and the traffic between them.
+    Cluster,
+    /// `hotkeys`: keys that clients of this node ask for very often.
+    HotKeys,
+    /// `memory`: where it is, and what is wrong with it.
+    Memory,
+    /// `rates`: hit ratio and errors, lately.
+    Rates,
+    /// `bigkeys`, `prefixes`: rendered from a walk over the keys, not from a snapshot.
+    Keys(keyspace::KeysTopic),
+    /// `reset`: nothing to render; resets counters to zero.
+    Reset,
+    /// `detail on`, `detail off`: nothing to render; counting by prefix starts or stops.
+    Detail(bool),
+    /// `detail dump`: see [`PrefixCounters::dump`](ringlane_engine::PrefixCounters::dump).
+    DetailDump,
+    /// `detail` with any other argument: an error.
+    DetailUsage,
+}
+
+impl Topic {
+    /// Parses the argument of a stats command; `None` if it is unknown.
+    pub fn parse(argument: &[u8]) -> Option<Self> {
+        let mut words = argument.split(|&byte| byte == b' ').filter(|word| !word.is_empty());
+        let Some(word) = words.next() else { return Some(Topic::General) };
+        Some(match word {
+            b"settings" => Topic::Settings,
+            b"items" => Topic::Items,
+            b"slabs" => Topic::Slabs,
+            b"sizes" => Topic::Sizes,
+            b"conns" => Topic::Connections,
+            b"cores" => Topic::Cores,
+            b"commands" => Topic::Commands,
+            b"latency" => Topic::Latency,
+            b"slowlog" => Topic::SlowLog,
+            b"cluster" => Topic::Cluster,
+            b"hotkeys" => Topic::HotKeys,
+            b"memory" => Topic::Memory,
+            b"rates" => Topic::Rates,
+            b"reset" => Topic::Reset,
+            b"detail" => match words.next() {
+                Some(b"on") => Topic::Detail(true),
+                Some(b"off") => Topic::Detail(false),
+                Some(b"dump") => Topic::DetailDump,
+                _ => Topic::DetailUsage,
+            },
+            _ => Topic::Keys(keyspace::KeysTopic::named(word)?),
+        })
+    }
+
+    /// Whether it renders anything of a snapshot.
+    pub fn is_shown(self) -> bool {
+        !matches!(
+            self,
+            Topic::Keys(_)
+                | Topic::Reset
+                | Topic::Detail(_)
+                | Topic::DetailDump
+                | Topic::DetailUsage
+        )
+    }
+}
+
+/// Receives one name and its value.
+pub type Emit<'e> = &'e mut dyn FnMut(Arguments<'_>, Arguments<'_>);
+
+/// Renders a topic as names and values, in order. Topics that are commands render nothing.
+pub fn render(topic: Topic, snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+    match topic {
+        Topic::General => general::render(snapshot, emit),
+        Topic::Settings => settings::render(snapshot, emit),
+        Topic::Items => classes::items(snapshot, emit),
+        Topic::Slabs => classes::slabs(snapshot, emit),
+        Topic::Sizes => emit(format_args!("sizes_status"), format_args!("disabled")),
+        Topic::Connections => connections::render(snapshot.connections, emit),
+        Topic::Cores => cores::render(snapshot, emit),
+        Topic::Commands => commands::render(snapshot, emit),
+        Topic::Latency => latency::render(snapshot, emit),
+        Topic::SlowLog => slow_log::render(snapshot, emit),
+        Topic::Cluster => cluster::render(snapshot, emit),
+        Topic::HotKeys => hot_keys::render(snapshot, emit),
+        Topic::Memory => tree::render(&memory::report(snapshot), emit),
+        Topic::Rates => tree::render(&rates::report(snapshot), emit),
+        Topic::Keys(_)
+        | Topic::Reset
+        | Topic::Detail(_)
+        | Topic::DetailDump
+        | Topic::DetailUsage => {}
+    }
+}
+
+/// Renders a topic as text: a line for each name, with its value behind a space.
+pub fn lines(topic: Topic, snapshot: &Snapshot<'_>) -> String {
+    let mut text = String::new();
+    render(topic, snapshot, &mut |name, value| {
+        writeln!(text, "{name} {value}").expect("a string takes everything");
+    });
+    text
+}
+
+/// Emits fixed names with their values.
+macro_rules! emit {
+    ($emit:ident: $($name:ident = $value:expr,)*) => {
+        $($emit(format_args!("{}", stringify!($name)), format_args!("{}", $value));)*
+    };
+}
+use emit;
+
+#[cfg(test)]
+mod tests;

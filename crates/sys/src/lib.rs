@@ -1,0 +1,21 @@
+//! System calls and files: io_uring, memory mappings, facts about the host, and the data
+//! directories. The server and the command-line tools share them.
+
+#![deny(missing_docs, unreachable_pub)]
+
+pub mod direct_file;
+mod direct_io;
+mod directory_lock;
+pub mod doorbell;
+pub mod host;
+pub mod loans;
+pub mod log_directory;
+pub mod mapping;
+pub mod net_ring;
+pub mod prefault;
+pub mod process;
+pub mod random;
+pub mod secret_file;
+pub mod snapshot_builder;
+pub mod snapshot_directory;
+pub mod users_file;

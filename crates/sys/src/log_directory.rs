@@ -1,0 +1,188 @@
+//! The directory of the log.
+//!
+//! ```text
+//! log-lock           locked by the node that uses the directory
+//! log-0000000007     a segment; the highest number is the newest
+//! ```
+//!
+//! Nothing else in it is touched, so it can hold the snapshots too.
+//!
+//! Of a long write the whole pages go past the page cache, which would cost more CPU than all the rest of the log.
+//! Its two ends, and short writes, go through it, so a segment needs no padding.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, BufReader, Read, Seek};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::direct_io::{ALIGNMENT, Aligned, is_refusal, set_direct};
+use crate::directory_lock::lock;
+use ringlane_journal::JournalDisk;
+
+const PREFIX: &str = "log-";
+const READ_BYTES: usize = 64 << 10;
+/// Least and most bytes of a direct write.
+const DIRECT_BYTES_MIN: usize = 128 << 10;
+const DIRECT_BYTES_MAX: usize = 1 << 20;
+
+/// Whether a directory holds a log.
+pub fn has_log(path: &Path) -> bool {
+    segments_in(path).is_ok_and(|segments| !segments.is_empty())
+}
+
+/// The numbers of the segments in a directory, in ascending order.
+fn segments_in(directory: &Path) -> io::Result<Vec<u64>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let number = name.to_str().and_then(|it| it.strip_prefix(PREFIX)?.parse().ok());
+        found.extend(number.filter(|number| name == *name_of(*number)));
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+fn name_of(segment: u64) -> String {
+    format!("{PREFIX}{segment:010}")
+}
+
+/// A directory of segments that this process has to itself.
+#[derive(Debug)]
+pub struct JournalDirectory {
+    path: PathBuf,
+    /// The segment that was written last.
+    current: Option<(u64, File)>,
+    /// For direct writes, while these are wanted and the file system takes them.
+    aligned: Option<Aligned>,
+    _lock: Arc<File>,
+}
+
+impl JournalDirectory {
+    /// Takes a directory, which is created if it is missing.
+    ///
+    /// # Errors
+    /// A sentence that says why it cannot be used.
+    pub fn take(path: &Path) -> Result<Self, String> {
+        let lock = lock(path, "log-lock").map_err(|error| match error {
+            TryLockError::Error(error) => unusable(path, &error),
+            TryLockError::WouldBlock => format!(
+                "another process keeps its log in {}: wait until it has ended, or give this one another --log-dir",
+                path.display()
+            ),
+        })?;
+        let directory =
+            Self { path: path.to_owned(), current: None, aligned: None, _lock: Arc::new(lock) };
+        // After a sync has failed, the kernel may hold pages that it takes for written.
+        if let Some(last) = directory.segments().map_err(|it| unusable(path, &it))?.pop() {
+            forget_cached(&File::open(directory.path_of(last)).map_err(|it| unusable(path, &it))?);
+        }
+        Ok(directory)
+    }
+
+    /// The same directory. A direct write waits for the disk, so it is of no use if a sync follows at once.
+    pub fn share(&self, writes_directly: bool) -> Self {
+        let aligned = writes_directly.then(|| Aligned::new(DIRECT_BYTES_MAX));
+        Self { path: self.path.clone(), current: None, aligned, _lock: self._lock.clone() }
+    }
+
+    /// The sentence for an error at the start.
+    pub fn refusal(&self, error: &io::Error) -> String {
+        unusable(&self.path, error)
+    }
+
+    /// Bytes of all segments.
+    pub fn bytes(&self) -> u64 {
+        let bytes = |segment| fs::metadata(self.path_of(segment)).map_or(0, |it| it.len());
+        self.segments().unwrap_or_default().into_iter().map(bytes).sum()
+    }
+
+    fn path_of(&self, segment: u64) -> PathBuf {
+        self.path.join(name_of(segment))
+    }
+
+    fn file(&mut self, segment: u64) -> io::Result<&File> {
+        if self.current.as_ref().is_none_or(|(number, _)| *number != segment) {
+            self.current = Some((segment, writing().open(self.path_of(segment))?));
+        }
+        Ok(&self.current.as_ref().expect("it was just opened").1)
+    }
+
+    /// Writes whole pages to the current segment.
+    fn write_pages(&mut self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        let (_, file) = self.current.as_ref().expect("it was just written to");
+        if let Some(aligned) = self.aligned.as_mut().filter(|_| set_direct(file, true)) {
+            let mut parts =
+                pages.chunks(DIRECT_BYTES_MAX).zip((offset..).step_by(DIRECT_BYTES_MAX));
+            let outcome = parts.try_for_each(|(part, offset)| {
+                let copy = &mut aligned.all()[..part.len()];
+                copy.copy_from_slice(part);
+                file.write_all_at(copy, offset)
+            });
+            set_direct(file, false);
+            if !outcome.as_ref().is_err_and(is_refusal) {
+                return outcome;
+            }
+        }
+        self.aligned = None;
+        file.write_all_at(pages, offset)
+    }
+}
+
+impl JournalDisk for JournalDirectory {
+    fn segments(&self) -> io::Result<Vec<u64>> {
+        segments_in(&self.path)
+    }
+
+    fn open(&self, segment: u64) -> io::Result<impl Read + Seek> {
+        Ok(BufReader::with_capacity(READ_BYTES, File::open(self.path_of(segment))?))
+    }
+
+    fn create(&mut self, segment: u64) -> io::Result<()> {
+        let file = writing().create(true).truncate(true).open(self.path_of(segment))?;
+        self.current = Some((segment, file));
+        File::open(&self.path)?.sync_all()
+    }
+
+    fn write(&mut self, segment: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if self.aligned.is_none() || bytes.len() < DIRECT_BYTES_MIN {
+            return self.file(segment)?.write_all_at(bytes, offset);
+        }
+        let (head, rest) = bytes.split_at(offset.wrapping_neg() as usize % ALIGNMENT);
+        let (pages, tail) = rest.split_at(rest.len() - rest.len() % ALIGNMENT);
+        self.file(segment)?.write_all_at(head, offset)?;
+        self.write_pages(offset + head.len() as u64, pages)?;
+        self.file(segment)?.write_all_at(tail, offset + (head.len() + pages.len()) as u64)
+    }
+
+    fn sync(&mut self, segment: u64) -> io::Result<()> {
+        let file = self.file(segment)?;
+        file.sync_data()?;
+        // Nobody reads it before the next start, and the memory is better left to items.
+        forget_cached(file);
+        Ok(())
+    }
+
+    fn remove(&mut self, segment: u64) -> io::Result<()> {
+        fs::remove_file(self.path_of(segment))
+    }
+}
+
+/// Only this user can read the files: they hold what clients have stored.
+fn writing() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    options
+}
+
+/// Has the kernel drop the pages of a file that it need not write. Only advice.
+fn forget_cached(file: &File) {
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
+fn unusable(path: &Path, error: &io::Error) -> String {
+    format!(
+        "cannot keep the log in {} ({error}): give --log-dir a directory with room that this user can write to",
+        path.display()
+    )
+}

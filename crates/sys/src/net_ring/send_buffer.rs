@@ -1,0 +1,182 @@
+//! What one send carries: copied bytes, and between them values that stay where they are.
+#![allow(unsafe_code)]
+
+use std::ptr::NonNull;
+use std::slice;
+
+use arrayvec::ArrayVec;
+
+use super::SEND_BYTES_MAX;
+use crate::loans;
+use ringlane_types::request::ItemRef;
+
+/// Bytes to send: a buffer, interleaved with values sent directly from their items.
+#[derive(Debug, Default)]
+pub struct SendBuffer {
+    /// Copied bytes.
+    pub buffer: Vec<u8>,
+    /// Values to send before the buffer's byte at their `at`, in order.
+    pub pinned: PinnedValues,
+}
+
+/// The values among the copied bytes. Most answers have none, and then this is one word: every
+/// connection has room for it.
+#[derive(Debug, Default)]
+pub struct PinnedValues(Option<Box<Parts>>);
+
+#[derive(Debug, Default)]
+struct Parts {
+    parts: Vec<Pinned>,
+    /// Length of all of them.
+    bytes: usize,
+    /// Index of the first part whose item is not pinned yet.
+    unpinned_from: usize,
+}
+
+impl PinnedValues {
+    /// Whether there are none.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Length of all of them.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |values| values.bytes)
+    }
+
+    /// Adds a part behind the others.
+    pub fn push(&mut self, part: Pinned) {
+        let values = self.0.get_or_insert_default();
+        values.bytes += part.bytes;
+        values.parts.push(part);
+    }
+
+    /// The item of the next part that is not pinned yet; it is from now on.
+    #[inline]
+    pub fn next_unpinned(&mut self) -> Option<ItemRef> {
+        let values = self.0.as_mut()?;
+        let part = values.parts.get(values.unpinned_from)?;
+        values.unpinned_from += 1;
+        Some(part.item)
+    }
+
+    /// All parts in order.
+    pub fn parts(&self) -> &[Pinned] {
+        self.0.as_ref().map_or(&[], |values| &values.parts)
+    }
+
+    /// Ends it; returns all parts in order.
+    pub fn into_parts(self) -> Vec<Pinned> {
+        self.0.map_or_else(Vec::new, |values| values.parts)
+    }
+}
+
+/// A value, or a part of one, that is sent from its item.
+#[derive(Debug)]
+pub struct Pinned {
+    /// Position in the buffer before which it is sent.
+    pub at: usize,
+    /// The item, to be unpinned when the send is done.
+    pub item: ItemRef,
+    pub(super) memory: NonNull<u8>,
+    pub(super) bytes: usize,
+}
+
+impl Pinned {
+    /// `part` of `item`'s value, to be sent before the buffer's byte `at`.
+    ///
+    /// # Safety
+    /// Until the send's completion, or until this is dropped unsent, the item stays pinned in its
+    /// shard and the shard stays alive.
+    pub unsafe fn new(at: usize, item: ItemRef, part: &[u8]) -> Self {
+        Self { at, item, memory: NonNull::from(part).cast(), bytes: part.len() }
+    }
+}
+
+impl Pinned {
+    /// Checks, in builds with debug assertions, that no send holds this memory any longer.
+    pub fn assert_free(&self) {
+        loans::assert_free(self.memory.as_ptr(), self.bytes, "a pinned value goes");
+    }
+}
+
+/// A part of a buffer while it is being put together.
+struct Part<'b> {
+    slices: ArrayVec<&'b [u8], SLICES_MAX>,
+    /// Bytes before it.
+    skip: usize,
+    /// Bytes that it still has room for.
+    left: usize,
+}
+
+impl<'b> Part<'b> {
+    fn add(&mut self, slice: &'b [u8]) {
+        let skipped = self.skip.min(slice.len());
+        self.skip -= skipped;
+        let taken = (slice.len() - skipped).min(self.left);
+        if taken > 0 && self.slices.try_push(&slice[skipped..skipped + taken]).is_ok() {
+            self.left -= taken;
+        } else if taken > 0 {
+            // What follows must not overtake it.
+            self.left = 0;
+        }
+    }
+}
+
+impl SendBuffer {
+    /// Length of everything in bytes.
+    pub fn len(&self) -> usize {
+        self.buffer.len() + self.pinned.bytes()
+    }
+
+    /// Whether there is nothing to send.
+    pub fn is_empty(&self) -> bool {
+        self.buffer.is_empty() && self.pinned.is_empty()
+    }
+
+    /// At most `bytes_max` bytes from byte `offset` on, in order, as far as they are in a few slices.
+    pub fn slices(&self, offset: usize, bytes_max: usize) -> ArrayVec<&[u8], SLICES_MAX> {
+        let mut part = Part { slices: ArrayVec::new(), skip: offset, left: bytes_max };
+        let mut at = 0;
+        for pinned in self.pinned.parts() {
+            part.add(&self.buffer[at..pinned.at]);
+            // SAFETY: by the contract of `Pinned::new` the item stays pinned, and so unchanged, as long
+            // as this buffer has it.
+            part.add(unsafe { slice::from_raw_parts(pinned.memory.as_ptr(), pinned.bytes) });
+            at = pinned.at;
+        }
+        part.add(&self.buffer[at..]);
+        part.slices
+    }
+
+    /// The pieces in order, from byte `offset` on, up to the limit of one send.
+    pub(super) fn pieces(&self, offset: usize, pieces: &mut Vec<libc::iovec>) {
+        let mut skip = offset;
+        let mut left = SEND_BYTES_MAX;
+        let mut add = |base: *const u8, bytes: usize| {
+            let skipped = skip.min(bytes);
+            skip -= skipped;
+            let taken = (bytes - skipped).min(left);
+            if taken > 0 && pieces.len() < SEND_PIECES_MAX {
+                left -= taken;
+                // In bounds: `skipped` is below `bytes`.
+                let base = base.wrapping_add(skipped).cast_mut().cast();
+                pieces.push(libc::iovec { iov_base: base, iov_len: taken });
+            }
+        };
+        let mut at = 0;
+        for pinned in self.pinned.parts() {
+            add(self.buffer[at..].as_ptr(), pinned.at - at);
+            add(pinned.memory.as_ptr(), pinned.bytes);
+            at = pinned.at;
+        }
+        add(self.buffer[at..].as_ptr(), self.buffer.len() - at);
+    }
+}
+
+/// Maximum slices given at once.
+const SLICES_MAX: usize = 16;
+/// Maximum pieces of one send; the rest goes with the next.
+const SEND_PIECES_MAX: usize = 64;

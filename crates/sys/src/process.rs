@@ -1,0 +1,111 @@
+//! Facts about this process from the kernel.
+#![allow(unsafe_code)]
+
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::time::Duration;
+
+/// CPU time that the process has used, in user mode and in the kernel.
+pub fn cpu_times() -> (Duration, Duration) {
+    // SAFETY: all-zero bytes are a valid rusage, and getrusage only writes into it.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_SELF, &mut usage);
+        usage
+    };
+    let span = |time: libc::timeval| {
+        Duration::new(time.tv_sec.max(0) as u64, time.tv_usec.max(0) as u32 * 1000)
+    };
+    (span(usage.ru_utime), span(usage.ru_stime))
+}
+
+/// Asks the kernel to write no core dump of this process, which would hold its secrets.
+pub fn forbid_core_dumps() {
+    use rustix::process::{Resource, Rlimit, setrlimit};
+    if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
+        log::warn!(kind = "start"; "cannot forbid core dumps, which would hold secrets: {error}");
+    }
+}
+
+/// CPU time used by the calling thread.
+pub fn thread_cpu_time() -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call only writes into `time`.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
+    Duration::new(time.tv_sec.max(0) as u64, time.tv_nsec as u32)
+}
+
+/// Progress of a TCP connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moved {
+    /// Bytes acknowledged by the peer.
+    pub acked: u64,
+    /// Bytes received.
+    pub received: u64,
+}
+
+/// Progress of a TCP connection: distinguishes a slow one from a stalled one while the kernel works
+/// on a long receive or send. `None` for other sockets.
+pub fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {
+    /// Offsets of `tcpi_bytes_acked` and `tcpi_bytes_received` in the kernel's `struct tcp_info`,
+    /// which only grows at its end; the C library's definition stops before them.
+    const ACKED: usize = 120;
+    const RECEIVED: usize = 128;
+    const END: usize = 136;
+    let mut info = [0; END];
+    let mut length = END as libc::socklen_t;
+    // SAFETY: the descriptor is open, and the call writes no more than `length` bytes into `info`.
+    let outcome = unsafe {
+        let start = info.as_mut_ptr().cast();
+        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, start, &mut length)
+    };
+    if outcome != 0 || (length as usize) < END {
+        return None;
+    }
+    let number = |at: usize| u64::from_ne_bytes(info[at..at + 8].try_into().expect("8 bytes"));
+    Some(Moved { acked: number(ACKED), received: number(RECEIVED) })
+}
+
+/// Asks the kernel to back `memory` with huge pages where possible. Lookups access it randomly, and
+/// each 4 KiB page would need a TLB entry.
+pub fn prefer_huge_pages(memory: &mut [u8]) {
+    const PAGE: usize = 4096;
+    let skip = memory.as_ptr().align_offset(PAGE);
+    let Some(bytes) = memory.len().checked_sub(skip) else { return };
+    // SAFETY: the range lies in `memory`, and this advice changes neither contents nor access. A
+    // kernel that does not know it or does not want to says so, which changes nothing.
+    unsafe {
+        libc::madvise(memory[skip..].as_mut_ptr().cast(), bytes, libc::MADV_HUGEPAGE);
+    }
+}
+
+/// Has the kernel make room for `count` descriptors now, as far as the process may have as many.
+///
+/// Its table doubles when it is full, and if the process has several threads the kernel waits until
+/// none of them can be reading the old one. The core that accepted the 257th connection stood still
+/// for 10 to 50 ms, and so did the one that accepted the 513th.
+pub fn reserve_descriptors(any: impl AsFd, count: u64) {
+    let highest = i32::try_from(count.saturating_sub(1)).unwrap_or(i32::MAX);
+    // Closed at once: the table does not shrink.
+    drop(rustix::io::fcntl_dupfd_cloexec(any, highest));
+}
+
+/// Buffers from this length on are taken from the kernel one by one.
+#[cfg(target_env = "gnu")]
+const LONG_BUFFER_BYTES: i32 = 256 << 10;
+/// Free memory at the end of a heap that is not worth giving back.
+#[cfg(target_env = "gnu")]
+const FREE_BYTES_KEPT: i32 = 2 << 20;
+
+/// Has the allocator give each long buffer back to the kernel as soon as it is freed.
+///
+/// Left to itself, it does so until the first one is freed. Later ones lie among the short ones, and
+/// where one was, the next finds no room if something short has come in between: while many clients
+/// with long values came and went, the process held a quarter more than was in use.
+pub fn keep_long_buffers_apart() {
+    // SAFETY: both only set figures of the allocator. If it refuses, it goes on as by default.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, LONG_BUFFER_BYTES);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, FREE_BYTES_KEPT);
+    }
+}

@@ -1,0 +1,158 @@
+//! Files with secrets: keys, and users with their passwords.
+//!
+//! Anyone who can read one can act as a node or a user, and anyone who can write it decides who can. So it is
+//! refused, as ssh refuses a private key, unless it belongs to the node's user or to root and is
+//! closed to others. A file owned by root may be group-readable: that is how a node without root
+//! privileges gets access.
+//!
+//! Only a regular file will do: a pipe can keep its reader waiting forever.
+
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::ops::RangeInclusive;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::Path;
+use std::time::Duration;
+
+use zeroize::Zeroizing;
+
+/// Shortest and longest key in bytes.
+const KEY_BYTES: RangeInclusive<usize> = 16..=65_536;
+
+/// Interval at which files are checked for changes.
+pub const WATCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// What differs once a file is written to or replaced: inode, length, and time of the last change.
+pub type Stamp = (u64, u64, i64, i64);
+
+/// The stamp of a file, if it exists.
+pub fn stamp(path: &Path) -> Option<Stamp> {
+    let file = path.metadata().ok()?;
+    Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+}
+
+/// The contents of a file, at most `bytes_max` and one more. They are overwritten when they are dropped.
+///
+/// # Errors
+/// Why it cannot be used, as the end of a sentence that begins with its name.
+pub fn read(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    let (file, there) = open(path)?;
+    let me = rustix::process::geteuid().as_raw();
+    if let Some(exposed) = exposure(there.mode(), there.uid(), me) {
+        return Err(exposed.sentence(&path.display().to_string(), me));
+    }
+    contents(file, &there, bytes_max)
+}
+
+/// The key in a file that holds nothing else.
+///
+/// # Errors
+/// As [`read`], or if it is too short or too long.
+pub fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+    let bytes = read(path, *KEY_BYTES.end())?;
+    // A trailing newline comes from the editor and is not part of the secret.
+    let key = bytes.trim_ascii();
+    if !KEY_BYTES.contains(&key.len()) {
+        let fix = "use 16 to 65536 bytes, for example from `openssl rand -hex 32`";
+        return Err(format!("is not a key: {fix}"));
+    }
+    Ok(key.to_vec().into())
+}
+
+/// As [`read`], for the public half of a secret: anybody may read the file.
+pub fn read_public(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    let (file, there) = open(path)?;
+    contents(file, &there, bytes_max)
+}
+
+fn open(path: &Path) -> Result<(File, Metadata), String> {
+    // Opening a pipe would wait for somebody who writes to it.
+    let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
+    let file = file.map_err(unreadable)?;
+    // From the open file: the path may name another one by now.
+    let there = file.metadata().map_err(unreadable)?;
+    if !there.is_file() {
+        return Err("is not a regular file: give one".to_owned());
+    }
+    Ok((file, there))
+}
+
+fn contents(file: File, there: &Metadata, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    // A buffer that grew would leave copies behind.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(bytes_max.min(there.len() as usize) + 1));
+    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    Ok(bytes)
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("cannot be read ({error}): give a readable file")
+}
+
+/// Who besides the node can access a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Exposure {
+    /// Its owner, neither the node's user nor root.
+    Owner(u32),
+    /// Others, by these permission bits.
+    Mode(u32),
+}
+
+impl Exposure {
+    fn sentence(self, path: &str, me: u32) -> String {
+        match self {
+            Self::Owner(owner) => {
+                format!(
+                    "belongs to user {owner}, who can read and change it: run `chown {me} {path}`"
+                )
+            }
+            Self::Mode(mode) => {
+                format!("is open to other users (mode {mode:o}): run `chmod 600 {path}`")
+            }
+        }
+    }
+}
+
+/// Who else can access a file with these permission bits and this owner, if the node runs as user
+/// `me`.
+fn exposure(mode: u32, owner: u32, me: u32) -> Option<Exposure> {
+    const ROOT: u32 = 0;
+    const GROUP_READS: u32 = 0o040;
+    let others = match owner {
+        owner if owner == me => 0o077,
+        ROOT => 0o077 & !GROUP_READS,
+        owner => return Some(Exposure::Owner(owner)),
+    };
+    (mode & others != 0).then_some(Exposure::Mode(mode & 0o777))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_open_to_nobody_but_its_owner() {
+        for mode in [0o600, 0o400, 0o700, 0o100_600] {
+            assert_eq!(exposure(mode, 1000, 1000), None, "{mode:o}");
+        }
+        for mode in [0o644, 0o640, 0o660, 0o606, 0o602, 0o620, 0o601, 0o100_644] {
+            let expected = Some(Exposure::Mode(mode & 0o777));
+            assert_eq!(exposure(mode, 1000, 1000), expected, "{mode:o}");
+            assert_eq!(exposure(mode, 0, 0), expected, "{mode:o} of root's, to root");
+        }
+    }
+
+    #[test]
+    fn a_secret_of_roots_may_be_read_by_its_group_and_not_written() {
+        assert_eq!(exposure(0o640, 0, 1000), None);
+        assert_eq!(exposure(0o440, 0, 1000), None);
+        for mode in [0o660, 0o644, 0o604] {
+            assert_eq!(exposure(mode, 0, 1000), Some(Exposure::Mode(mode)), "{mode:o}");
+        }
+    }
+
+    #[test]
+    fn a_secret_of_somebody_elses_is_refused_whatever_its_mode() {
+        assert_eq!(exposure(0o600, 1001, 1000), Some(Exposure::Owner(1001)));
+        assert_eq!(exposure(0o600, 1001, 0), Some(Exposure::Owner(1001)));
+    }
+}

@@ -1,0 +1,127 @@
+//! The file of users, in memcached's form or as TOML, and the Argon2 hashes (RFC 9106) of their passwords.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use argon2::password_hash::SaltString;
+use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
+use serde::Deserialize;
+
+use crate::secret_file;
+use ringlane_protocol::is_command;
+use ringlane_types::users::{Rights, Users};
+
+/// Longest file in bytes.
+const FILE_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    users: BTreeMap<String, Entry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    /// None for a user whom only a certificate logs in.
+    #[serde(default)]
+    passwords: Vec<String>,
+    rules: String,
+}
+
+/// Reads users from a file: as TOML if its name ends in `.toml`.
+///
+/// # Errors
+/// Why they cannot be read, as the end of a sentence that begins with the file's name.
+pub fn read_users(path: &Path) -> Result<Users, String> {
+    let bytes = secret_file::read(path, FILE_BYTES_MAX)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!("is longer than {FILE_BYTES_MAX} bytes"));
+    }
+    match path.extension().is_some_and(|extension| extension == "toml") {
+        true => parse_toml(&bytes),
+        false => Users::parse(&bytes).map_err(|error| error.to_string()),
+    }
+}
+
+/// The users in the contents of a TOML file.
+pub fn parse_toml(bytes: &[u8]) -> Result<Users, String> {
+    const FORM: &str = "write [users.NAME], then passwords = [\"HASH\"] and rules = \"RULES\"";
+    // Not the parser's own message, which may quote a password.
+    let file: File = toml::from_slice(bytes).map_err(|error| {
+        let before = &bytes[..error.span().map_or(0, |span| span.start)];
+        format!("is wrong in line {}: {FORM}", before.split(|&byte| byte == b'\n').count())
+    })?;
+    if file.users.is_empty() {
+        return Err(format!("names no user: {FORM}"));
+    }
+    let mut users = Users::default();
+    for (name, Entry { passwords, rules }) in file.users {
+        if !passwords.iter().all(|hash| is_hash(hash)) {
+            let fix = "make one with `ringlane hash-password`";
+            return Err(format!(
+                "has a password of {name:?} that is no Argon2 hash of at most 1 GiB and 16 passes: {fix}"
+            ));
+        }
+        if name.contains(':') {
+            return Err(format!(
+                "cannot have the user {name:?}: HTTP takes a colon for the end of the name"
+            ));
+        }
+        let mut rights = Rights::NONE;
+        for (rule, number) in rules.split_whitespace().zip(1..) {
+            let wrong = |why| format!("is wrong in rule {number} of {name:?}: {why}");
+            rights.apply(rule, is_command).map_err(wrong)?;
+        }
+        let added = users.add(name.as_bytes(), rights, passwords);
+        added.map_err(|why| format!("cannot have the user {name:?}: {why}"))?;
+    }
+    Ok(users)
+}
+
+fn is_hash(text: &str) -> bool {
+    PasswordHash::new(text).is_ok_and(|hash| {
+        // Any stranger can have it computed.
+        let is_affordable = |cost: Params| cost.m_cost() <= 1 << 20 && cost.t_cost() <= 16;
+        let is_argon2 = Algorithm::try_from(hash.algorithm).is_ok();
+        is_argon2 && hash.hash.is_some() && Params::try_from(&hash).is_ok_and(is_affordable)
+    })
+}
+
+/// A hash of `password` for the file: Argon2id, 19 MiB, two passes.
+///
+/// # Errors
+/// If the kernel gives no random numbers.
+pub fn hash_password(password: &[u8]) -> std::io::Result<String> {
+    let mut salt = [0; 16];
+    // This few bytes come whole or not at all.
+    rustix::rand::getrandom(&mut salt[..], rustix::rand::GetRandomFlags::empty())?;
+    let salt = SaltString::encode_b64(&salt).expect("the recommended length");
+    let hash = Argon2::default().hash_password(password, &salt).expect("default parameters");
+    Ok(hash.to_string())
+}
+
+/// Whether `hash` is one of `password`. Takes tens of milliseconds, on purpose.
+pub fn verifies(hash: &str, password: &[u8]) -> bool {
+    let hash = PasswordHash::new(hash).expect("checked when the file was read");
+    Argon2::default().verify_password(password, &hash).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_that_would_exhaust_the_node_and_a_name_with_a_colon_are_refused() {
+        let parse = |name: &str, cost: &str| {
+            let hash = format!("$argon2id$v=19${cost},p=1${0}${0}", "A".repeat(22));
+            parse_toml(format!("[users.{name:?}]\npasswords = [{hash:?}]\nrules = \"\"").as_bytes())
+        };
+        assert!(parse("a", "m=19456,t=2").is_ok());
+        for (name, cost) in
+            [("a", "m=4000000000,t=2"), ("a", "m=19456,t=1000"), ("a:b", "m=19456,t=2")]
+        {
+            assert!(parse(name, cost).is_err(), "{name} {cost}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! A layer between a socket and the protocol, such as TLS.
+//!
+//! It is a state machine over bytes: what it receives it may answer by itself, for as many round trips as its
+//! handshake has, and it may have something to say at any time. Its expensive steps are budgeted: a turn takes
+//! a few, so that many handshakes at once hold up nobody who is connected; the others wait in order, and
+//! meanwhile nothing more is received from them.
+
+use std::fmt::Debug;
+use std::time::{Duration, Instant};
+
+/// Expensive steps of layers per turn, and for how long after the first one others begin: a signature takes
+/// from 20 µs to milliseconds, by the kind of its key.
+const STEPS_PER_TURN: u32 = 8;
+const STEPS_TIME: Duration = Duration::from_micros(100);
+
+/// Transforms a connection's bytes in both directions.
+pub trait Layer: Debug {
+    /// Takes bytes that have arrived, and appends to `input` what they carry for the protocol. Before an
+    /// expensive step it asks `steps`; if none is left it retains the bytes, and is called again in a later turn,
+    /// without any.
+    fn receive(&mut self, bytes: &[u8], input: &mut Vec<u8>, steps: &mut Steps) -> ReceiveOutcome;
+
+    /// Appends to `wire` what it has to say by itself, and behind it `answers`, as one write. There are answers
+    /// only once it has passed on input. If it appends nothing for them it is broken, and the connection closes.
+    fn send(&mut self, answers: &[&[u8]], wire: &mut Vec<u8>);
+
+    /// Whether it has something to say by itself.
+    fn has_output(&self) -> bool;
+
+    /// All answers are sent, and the connection closes: it may have a last word.
+    fn end(&mut self);
+
+    /// Whether its handshake has yet to succeed. So long its client is a stranger, with a few seconds to stay.
+    fn is_handshaking(&self) -> bool;
+
+    /// How the handshake has ended, once.
+    fn take_event(&mut self) -> Option<LayerEvent> {
+        None
+    }
+
+    /// Received bytes that it has not passed on yet.
+    fn unread_bytes(&self) -> usize;
+
+    /// Bytes of memory that it holds.
+    fn bytes_held(&self) -> usize;
+}
+
+/// What has become of received bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReceiveOutcome {
+    /// They are used, as far as they are whole.
+    Used,
+    /// Some wait for an expensive step.
+    Postponed,
+    /// They say that the client will send no more.
+    Ended,
+    /// They are not what the layer speaks: the connection closes once everything is sent.
+    Broken,
+}
+
+/// How a handshake has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub enum LayerEvent {
+    /// Requests may follow.
+    Established(Established),
+    /// It has failed, for this reason.
+    Refused(String),
+}
+
+/// What a handshake has established.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Established {
+    /// Whether it continues an earlier session.
+    pub is_resumed: bool,
+    /// Names that the client has proved to be its own. The first that is a user's logs it in.
+    pub user_names: Vec<String>,
+}
+
+/// The expensive steps that a turn still has time for.
+#[derive(Debug)]
+pub struct Steps {
+    left: u32,
+    first: Option<Instant>,
+}
+
+impl Steps {
+    /// Those of a turn.
+    pub fn of_a_turn() -> Self {
+        Self::at_most(STEPS_PER_TURN)
+    }
+
+    /// No more than these.
+    pub fn at_most(left: u32) -> Self {
+        Self { left, first: None }
+    }
+
+    /// Whether there are any.
+    pub fn are_left(&self) -> bool {
+        self.left > 0 && self.first.is_none_or(|first| first.elapsed() < STEPS_TIME)
+    }
+
+    /// Takes one, if any is left.
+    pub fn take(&mut self) -> bool {
+        let is_left = self.are_left();
+        self.left -= u32::from(is_left);
+        self.first.get_or_insert_with(Instant::now);
+        is_left
+    }
+}

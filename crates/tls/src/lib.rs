@@ -1,0 +1,123 @@
+//! TLS for clients and the admin port, by rustls: the node's current certificates, and their reloading.
+//!
+//! A connection keeps the certificates that it was accepted with. New files replace them only as a whole,
+//! after they have been checked, on a thread of their own: a file system can take long to answer. That thread
+//! looks at the files every second. Refused: inotify, which misses the exchange of a symbolic link further up the
+//! path, as Kubernetes and certbot do it.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+
+use ringlane_config::tls::TlsConfig;
+use ringlane_sys::secret_file::{Stamp, WATCH_PERIOD, stamp};
+
+mod acceptor;
+pub mod certificate;
+pub mod layer;
+pub mod pem_files;
+mod session;
+mod tickets;
+
+use acceptor::Acceptor;
+use certificate::Expiry;
+pub use session::TlsSession;
+
+/// The TLS state that all cores of a node share.
+pub struct Tls {
+    config: TlsConfig,
+    state: Mutex<State>,
+    reload_wanted: Condvar,
+}
+
+struct State {
+    acceptor: Arc<Acceptor>,
+    /// The files as they were just before they were last read.
+    stamps: Vec<Option<Stamp>>,
+    /// The last reload that was asked for.
+    requested: Reload,
+    /// The last one that has ended, and whether it succeeded.
+    ended: (Reload, bool),
+}
+
+/// Names a request to read the files again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reload(u64);
+
+impl Tls {
+    /// Reads and checks the files.
+    ///
+    /// # Errors
+    /// A sentence that names the unusable file and the fix.
+    pub fn load(config: &TlsConfig) -> Result<Self, String> {
+        let stamps = stamps(config);
+        let acceptor = Arc::new(Acceptor::load(config, None)?);
+        let state = State { acceptor, stamps, requested: Reload(0), ended: (Reload(0), true) };
+        Ok(Self { config: config.clone(), state: Mutex::new(state), reload_wanted: Condvar::new() })
+    }
+
+    /// When the first of the node's certificates expires.
+    pub fn expiry(&self) -> Expiry {
+        self.state().acceptor.expiry
+    }
+
+    /// The server's side of a new connection.
+    pub fn accept(&self) -> TlsSession {
+        let acceptor = self.state().acceptor.clone();
+        TlsSession::new(acceptor)
+    }
+
+    /// Has the files read again soon, changed or not.
+    pub fn request_reload(&self) -> Reload {
+        let mut state = self.state();
+        state.requested.0 += 1;
+        self.reload_wanted.notify_one();
+        state.requested
+    }
+
+    /// Whether the files could be used; `None` until they have been read.
+    pub fn has_succeeded(&self, reload: Reload) -> Option<bool> {
+        let (ended, succeeded) = self.state().ended;
+        (ended >= reload).then_some(succeeded)
+    }
+
+    /// Blocks until the files have changed or a reload is requested, and reads them. Returns when the new
+    /// certificates expire.
+    ///
+    /// # Errors
+    /// Why the old ones stay in use.
+    pub fn next_reload(&self) -> Result<Expiry, String> {
+        let (reload, old) = self.wait_for_change();
+        let new = Acceptor::load(&self.config, Some(&old)).and_then(|new| {
+            // One that is in use already must not keep a new revocation list out.
+            match new.expiry.has_passed() && new.expiry != old.expiry {
+                true => Err(format!("a certificate expired at {}: renew it", new.expiry)),
+                false => Ok(new),
+            }
+        });
+        let mut state = self.state();
+        state.ended = (reload, new.is_ok());
+        state.acceptor = Arc::new(new?);
+        Ok(state.acceptor.expiry)
+    }
+
+    fn wait_for_change(&self) -> (Reload, Arc<Acceptor>) {
+        let is_idle = |state: &mut State| state.requested == state.ended.0;
+        loop {
+            // Cores wait for the lock, so the files are looked at without it.
+            drop(self.reload_wanted.wait_timeout_while(self.state(), WATCH_PERIOD, is_idle));
+            let stamps = stamps(&self.config);
+            let mut state = self.state();
+            if stamps != state.stamps || !is_idle(&mut state) {
+                state.stamps = stamps;
+                return (state.requested, state.acceptor.clone());
+            }
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a panic ends the process")
+    }
+}
+
+fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
+    config.files().map(|path| stamp(path)).collect()
+}

@@ -1,0 +1,137 @@
+//! The `ringlane` program around the server: its log, the startup checks and its exit code.
+
+use std::error::Error;
+use std::io::{IsTerminal, Write};
+use std::process::ExitCode;
+
+use ringlane_config::describe::describe;
+use ringlane_config::reload::SettingsFile;
+use ringlane_config::{Config, LogFormat, LogLevel};
+use ringlane_sys::host::HostFacts;
+use ringlane_tls::Tls;
+
+use super::log_writer::{self, LogWriter};
+use super::signals::Signals;
+use super::{ServerError, preflight};
+
+/// Prints an error as one line in `format`, and returns the exit code for `outcome`.
+pub fn exit_code(outcome: Result<(), Box<dyn Error>>, format: LogFormat) -> ExitCode {
+    let Err(error) = outcome else { return ExitCode::SUCCESS };
+    let message = chain(error.as_ref());
+    log_writer::say(&match format {
+        LogFormat::Text => format!("ringlane: {message}\n"),
+        LogFormat::Json => log_writer::json_line(log::Level::Error, &("kind", "exit"), message),
+    });
+    error.downcast_ref::<ServerError>().map_or(ExitCode::FAILURE, |error| error.exit_code().into())
+}
+
+/// Installs the signal handlers and the log, checks the host, logs `notes`, and runs a node until
+/// it stops. SIGHUP reloads `file`.
+///
+/// # Errors
+/// If the node cannot start, or stops because of a fault.
+pub fn serve(
+    config: Config,
+    notes: &[String],
+    file: Option<Box<dyn SettingsFile>>,
+) -> Result<(), Box<dyn Error>> {
+    // Before anything that takes time: a signal during startup is neither lost nor fatal.
+    let mut signals = Signals::install().map_err(ServerError::Signals)?;
+    if let Some(file) = file {
+        signals.read_on_hangup(file);
+    }
+    let log = start_log(config.log, config.log_format)?;
+    let outcome = run(config, notes, signals, &log);
+    log.flush_within_patience();
+    outcome
+}
+
+fn run(
+    config: Config,
+    notes: &[String],
+    signals: Signals,
+    log: &LogWriter,
+) -> Result<(), Box<dyn Error>> {
+    fit(&config, &HostFacts::gather())?;
+    notes.iter().for_each(|note| log::warn!(kind = "start"; "{note}"));
+    Ok(super::run(config, signals, log)?)
+}
+
+/// Prints the settings that a node would run with.
+///
+/// # Errors
+/// If a node with these settings could not start on this host.
+pub fn check(config: &Config, notes: &[String], host: &HostFacts) -> Result<(), Box<dyn Error>> {
+    print(&format!("ringlane {} would run with\n", env!("CARGO_PKG_VERSION")));
+    print(&describe(config));
+    notes.iter().for_each(|note| print(&format!("note: {note}\n")));
+    if let Some(tls) = &config.tls {
+        print(&format!("TLS certificates are valid until {}\n", Tls::load(tls)?.expiry()));
+    }
+    fit(config, host)?;
+    print(&format!("kernel {} provides everything required\n", host.kernel));
+    Ok(())
+}
+
+/// Prints to stdout; a closed pipe, as in `ringlane check | head`, is no error.
+pub fn print(text: &str) {
+    let _ = std::io::stdout().write_all(text.as_bytes());
+}
+
+/// Fails with everything this host lacks, one sentence per line.
+fn fit(config: &Config, host: &HostFacts) -> Result<(), Box<dyn Error>> {
+    let problems = preflight::run(config, host);
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let sentences: Vec<String> = problems.iter().map(ToString::to_string).collect();
+    Err(sentences.join("\nringlane: ").into())
+}
+
+/// Starts a dedicated thread that writes the log to stderr.
+fn start_log(level: LogLevel, format: LogFormat) -> Result<LogWriter, String> {
+    let writer = LogWriter::start(std::io::stderr(), format).map_err(|error| {
+        format!(
+            "cannot start the log thread ({error}): raise the limit with `ulimit -u` or TasksMax of \
+             the systemd unit"
+        )
+    })?;
+    let filter = match level {
+        LogLevel::Off => log::LevelFilter::Off,
+        LogLevel::Error => log::LevelFilter::Error,
+        LogLevel::Warn => log::LevelFilter::Warn,
+        LogLevel::Info => log::LevelFilter::Info,
+        LogLevel::Debug => log::LevelFilter::Debug,
+        LogLevel::Trace => log::LevelFilter::Trace,
+    };
+    // The logger would detect this if it wrote to the terminal itself.
+    let coloured = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let style =
+        if coloured { env_logger::WriteStyle::Always } else { env_logger::WriteStyle::Never };
+    let mut logger = env_logger::Builder::new();
+    logger.format(move |out, record| {
+        let (level, message) = (record.level(), record.args());
+        if format == LogFormat::Json {
+            let line = log_writer::json_line(level, record.key_values(), message);
+            return out.write_all(line.as_bytes());
+        }
+        let (time, style) = (out.timestamp_seconds(), out.default_level_style(level));
+        writeln!(out, "[{time} {style}{level:<5}{style:#}] {}", log_writer::on_one_line(message))
+    });
+    logger
+        // `log::max_level` decides what is shown; the `verbosity` command changes it.
+        .filter_module("ringlane", log::LevelFilter::Trace)
+        // The executor's own messages matter only for debugging.
+        .filter_module("glommio", filter.min(log::LevelFilter::Error))
+        .target(env_logger::Target::Pipe(Box::new(writer.clone())))
+        .write_style(style)
+        .init();
+    log::set_max_level(filter);
+    Ok(writer)
+}
+
+/// The error and its causes, joined by colons.
+fn chain(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
