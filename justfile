@@ -1,10 +1,18 @@
-# The commands of CONTRIBUTING.md by name. Each step lives in .ci/run, which CI runs as a whole.
+# The commands of CONTRIBUTING.md by name. Each step lives in .ci/run.
 
-# All steps, as CI runs them.
+# The default tier, as CI runs it.
 ci:
     .ci/run
 
-# Installs the clients and the reference server used by the tests.
+# Formatting and the tests that start no process.
+quick:
+    .ci/run quick
+
+# The default tier with random seeds, then long runs, the sanitizer and fuzzing.
+full:
+    .ci/run full
+
+# Installs the clients, reference servers and linters.
 tools:
     .ci/run tools
 
@@ -12,19 +20,18 @@ fmt:
     cargo fmt --all
 
 lint:
-    .ci/run fmt lint
+    .ci/run fmt scripts lint
 
-# The pure core alone: no executor, sockets or clock. Fast to build and test.
+# Checks that the crates without I/O stay so, and runs the tests that start no process.
 pure:
-    .ci/run pure
-    cargo test -p ringlane-types -p ringlane-functions -p ringlane-collections -p ringlane-programs -p ringlane-ring -p ringlane-protocol -p ringlane-shard -p ringlane-pubsub -p ringlane-scripts -p ringlane-cluster -p ringlane-engine
+    .ci/run pure unit
 
 test:
     .ci/run test
 
 # Real clients only, with their output.
 clients:
-    cargo test --test clients -- --nocapture
+    cargo test --workspace --test server clients:: -- --include-ignored --nocapture
 
 # All attacks in random order on the release build, with the bystander's latency for each.
 attacks seconds="3600":
