@@ -12,7 +12,16 @@ mod test_rules;
 
 /// Where sockets, clocks, threads and logs are allowed: the shell, the binary, the client and
 /// the generator.
-const SHELL: [&str; 6] = ["src/server/", "src/main.rs", "src/cli/", "client/", "loadgen/", HARNESS];
+const SHELL: [&str; 8] = [
+    "src/server/",
+    "src/main.rs",
+    "crates/cli/",
+    "crates/sys/",
+    "crates/tls/",
+    "client/",
+    "loadgen/",
+    HARNESS,
+];
 
 /// The crate that starts processes for tests.
 const HARNESS: &str = "crates/harness/";
@@ -51,20 +60,20 @@ const UNSAFE_ALLOWED: [&str; 20] = [
     "crates/scripts/src/lua/native.rs",
     "crates/scripts/src/lua/stack.rs",
     "crates/shard/src/region.rs",
-    "src/server/warm/mapping.rs",
+    "crates/sys/src/mapping.rs",
     "loadgen/src/net.rs",
     "crates/shard/src/prefetch.rs",
     "src/server/glommio_fd.rs",
-    "src/server/prefault.rs",
+    "crates/sys/src/prefault.rs",
     "src/server/connection/outgoing.rs",
     "src/server/connection/receiving.rs",
-    "src/server/net_ring.rs",
-    "src/server/net_ring/buffers.rs",
-    "src/server/net_ring/queue.rs",
-    "src/server/net_ring/send_buffer.rs",
-    "src/server/net_ring/tests.rs",
-    "src/server/net_ring/tests/overflow.rs",
-    "src/server/process.rs",
+    "crates/sys/src/net_ring.rs",
+    "crates/sys/src/net_ring/buffers.rs",
+    "crates/sys/src/net_ring/queue.rs",
+    "crates/sys/src/net_ring/send_buffer.rs",
+    "crates/sys/src/net_ring/tests.rs",
+    "crates/sys/src/net_ring/tests/overflow.rs",
+    "crates/sys/src/process.rs",
 ];
 
 /// What must not stay in code that is called done.
@@ -199,7 +208,7 @@ fn leftovers(source: &Source, breaches: &mut Vec<String>) {
         return;
     }
     let prints = !source.path.starts_with("loadgen/")
-        && !source.path.starts_with("src/cli/")
+        && !source.path.starts_with("crates/cli/")
         && !source.path.starts_with(HARNESS)
         && source.path != "src/main.rs";
     for (index, line) in source.text.lines().enumerate() {
