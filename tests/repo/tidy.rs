@@ -271,9 +271,9 @@ fn named_files(root: &Path, breaches: &mut Vec<String>) {
     }
 }
 
-/// Every line that `docs/adding.md` shows as added to a file is there.
+/// Every line that `docs/internals/adding.md` shows as added to a file is there.
 fn shown_changes(root: &Path, breaches: &mut Vec<String>) {
-    let guide = fs::read_to_string(root.join("docs/adding.md")).expect("there is a guide");
+    let guide = fs::read_to_string(root.join("docs/internals/adding.md")).expect("there is a guide");
     let (mut path, mut text, mut shown) = ("", String::new(), 0);
     for (index, line) in guide.lines().enumerate() {
         if let Some(named) = line.strip_prefix("+++ ") {
@@ -282,7 +282,7 @@ fn shown_changes(root: &Path, breaches: &mut Vec<String>) {
         } else if let Some(added) = line.strip_prefix('+') {
             shown += 1;
             if !text.lines().any(|line| line == added) {
-                breaches.push(format!("docs/adding.md:{}: no such line in {path}", index + 1));
+                breaches.push(format!("docs/internals/adding.md:{}: no such line in {path}", index + 1));
             }
         }
     }

@@ -108,9 +108,9 @@ impl Replication {
     }
 
     /// Every read quorum shares a replica with every write quorum, and there is more than one
-    /// replica: the cluster then gives the guarantee of `docs/cluster.md` and refuses an operation
-    /// rather than break it. Otherwise availability comes first: other nodes stand in for dead
-    /// ones.
+    /// replica: the cluster then gives the guarantee of `docs/consistency.md` and refuses an
+    /// operation rather than break it. Otherwise availability comes first: other nodes stand in for
+    /// dead ones.
     pub const fn is_strict(self) -> bool {
         self.replicas > 1 && self.write_quorum + self.read_quorum > self.replicas
     }
@@ -186,7 +186,7 @@ impl Replication {
 }
 
 const _: () = {
-    // What docs/cluster.md promises of the usual configurations.
+    // What docs/consistency.md promises of the usual configurations.
     let usual = Replication::new(3, 2, 2).expect("valid");
     assert!(usual.is_strict() && usual.writes_meet() && !usual.may_miss_writes(2));
     let one_copy = Replication::new(1, 1, 1).expect("valid");

@@ -82,7 +82,7 @@ fn placement_equals_the_published_vectors() {
 fn busiest_of_ten_nodes_stays_near_its_fair_share() {
     // With 150 points a node's share has a standard deviation of about 1/sqrt(150) = 8 % of fair,
     // so the busiest of ten lies near 1.12, and which side of 1.15 it falls on depends on the
-    // names. These are the figures that docs/cluster.md states.
+    // names. docs/capacity.md states the median.
     for (count, below) in [(3, 1.03), (10, 1.15), (100, 1.19)] {
         let ring = ring_of(1, equal_nodes(|n| format!("node-{n}"), count));
         assert!(busiest(&ring) < below, "{count} nodes: {}", busiest(&ring));

@@ -1,4 +1,4 @@
-//! The web console: the files of one page, which shows the pages of JSON (`docs/console.md`).
+//! The web console: the files of one page, which shows the pages of JSON (`docs/monitoring.md`).
 //!
 //! They are served as they are written, without a build step, and to anybody: they hold no data, and it is the page
 //! that asks for the login. Refused: a session with a cookie. It could outlive its user, and browsers would send it

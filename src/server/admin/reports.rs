@@ -1,4 +1,4 @@
-//! The pages of JSON, for the console and for scripts (`docs/console.md` has their fields).
+//! JSON endpoints for the console and for scripts. `docs/reference/metrics.md` lists their fields.
 //!
 //! They compute nothing: each gives another shape to what `stats`, `CLIENT LIST` or `ringlane check` says, under the
 //! same names, so that a figure added there appears here.
