@@ -26,7 +26,6 @@ use ringlane_types::call::Arguments;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Request};
 
-#[path = "two_nodes/transactions.rs"]
 mod transactions;
 
 /// What one connection may hold and wait for.

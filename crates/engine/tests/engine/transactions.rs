@@ -19,11 +19,8 @@ use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Request};
 
-#[path = "transactions/flushes.rs"]
 mod flushes;
-#[path = "transactions/programs.rs"]
 mod programs;
-#[path = "transactions/scripts.rs"]
 mod scripts;
 
 const CORES: u32 = 3;

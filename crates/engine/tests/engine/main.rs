@@ -1,0 +1,6 @@
+//! Integration tests of the engine, without I/O: one binary, one module per feature.
+
+mod held_back;
+mod long_values;
+mod transactions;
+mod two_nodes;
