@@ -2,13 +2,13 @@
 //! purpose.
 
 use ringlane_cluster::amendment::SentAmendment;
+use ringlane_cluster::map_store::MapStore;
 use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_engine::store::{ShardStore, enable_tombstones, record_of};
 use ringlane_shard::{Shard, ShardConfig};
-use ringlane_testing::map_store::MapStore;
 use ringlane_types::call::Call;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::{Databases, Key, KeyBuf};

@@ -23,6 +23,8 @@ pub mod identity;
 mod key_map;
 pub mod keys;
 pub mod link;
+#[cfg(any(test, feature = "map-store"))]
+pub mod map_store;
 pub mod membership;
 pub mod message;
 pub mod peers;
@@ -36,12 +38,3 @@ pub mod store;
 mod timers;
 pub mod version;
 pub mod view;
-
-// `crates/testing` depends on this crate, so its store is compiled here once more, under the name by
-// which it knows this crate.
-#[cfg(test)]
-extern crate self as ringlane_cluster;
-#[cfg(test)]
-#[path = "../../testing/src/map_store/mod.rs"]
-#[allow(dead_code, unreachable_pub, reason = "the tests here use a part of it")]
-mod map_store;

@@ -7,7 +7,6 @@ pub mod collection_model;
 #[cfg(test)]
 mod eviction;
 pub mod linearizability;
-pub mod map_store;
 pub mod node;
 pub mod power_cuts;
 pub mod shard_model;

@@ -4,7 +4,7 @@
 //! have evicted what the map still has; whatever it shows must be what the map has. For proptest
 //! and fuzzing.
 
-use crate::map_store::MapStore;
+use ringlane_cluster::map_store::MapStore;
 use ringlane_types::hash::HashSecret;
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,18 +1,16 @@
 //! A store in plain maps: what the rules mean, with no thought for memory or speed. The simulated
 //! world and the cluster's tests run on it; the real one is the shard.
 //!
-//! The unit tests of `ringlane-cluster` compile this file themselves, since to them the traits of the
-//! crate that this one depends on are others than their own. So it is a folder, and names that crate
-//! in full.
+//! The module is compiled only for tests and with the feature `map-store`.
 
 use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::record::{Record, RecordBuf};
-use ringlane_cluster::store::{Merged, ReplicaStore, Scanned};
-use ringlane_cluster::version::Version;
+use crate::flushed::Flushed;
+use crate::record::{Record, RecordBuf};
+use crate::store::{Merged, ReplicaStore, Scanned};
+use crate::version::Version;
 use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;

@@ -1,7 +1,7 @@
 //! One client's request on one record, as plainly as the rules can be written.
 
-use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf};
-use ringlane_cluster::version::Version;
+use crate::record::{Content, Form, Live, Record, RecordBuf};
+use crate::version::Version;
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, run};
 use ringlane_types::call::{Call, Function};
 use ringlane_types::codec;
