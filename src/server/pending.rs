@@ -104,7 +104,7 @@ impl Input {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
 

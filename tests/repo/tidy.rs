@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 mod import_cycles;
+mod seeds;
 mod test_rules;
 
 /// Where sockets, clocks, threads and logs are allowed: the shell, the binary, the client and
@@ -25,6 +26,9 @@ const SHELL: [&str; 8] = [
 
 /// The crate that starts processes for tests.
 const HARNESS: &str = "crates/harness/";
+
+/// The crate that seeds randomized tests.
+const SEEDED: &str = "crates/seeded/";
 
 /// What the pure cores must not name, and why.
 const IMPURE: [(&str, &str); 22] = [
@@ -153,6 +157,7 @@ fn the_repository_is_tidy() {
         shape(source, &mut breaches);
         test_rules::path_attributes(source, &mut breaches);
         test_rules::printed_skips(source, &mut breaches);
+        seeds::unseeded_tests(source, &mut breaches);
     }
     import_cycles::circles(&sources, &mut breaches);
     top_level(root, &mut breaches);
@@ -210,6 +215,7 @@ fn leftovers(source: &Source, breaches: &mut Vec<String>) {
     let prints = !source.path.starts_with("loadgen/")
         && !source.path.starts_with("crates/cli/")
         && !source.path.starts_with(HARNESS)
+        && !source.path.starts_with(SEEDED)
         && source.path != "src/main.rs";
     for (index, line) in source.text.lines().enumerate() {
         let number = index + 1;
@@ -273,7 +279,8 @@ fn named_files(root: &Path, breaches: &mut Vec<String>) {
 
 /// Every line that `docs/internals/adding.md` shows as added to a file is there.
 fn shown_changes(root: &Path, breaches: &mut Vec<String>) {
-    let guide = fs::read_to_string(root.join("docs/internals/adding.md")).expect("there is a guide");
+    let guide =
+        fs::read_to_string(root.join("docs/internals/adding.md")).expect("there is a guide");
     let (mut path, mut text, mut shown) = ("", String::new(), 0);
     for (index, line) in guide.lines().enumerate() {
         if let Some(named) = line.strip_prefix("+++ ") {
@@ -282,7 +289,10 @@ fn shown_changes(root: &Path, breaches: &mut Vec<String>) {
         } else if let Some(added) = line.strip_prefix('+') {
             shown += 1;
             if !text.lines().any(|line| line == added) {
-                breaches.push(format!("docs/internals/adding.md:{}: no such line in {path}", index + 1));
+                breaches.push(format!(
+                    "docs/internals/adding.md:{}: no such line in {path}",
+                    index + 1
+                ));
             }
         }
     }

@@ -2,7 +2,7 @@
 //! afterwards memory, descriptors, connections and data are as before.
 //!
 //! Each attack runs once in about two seconds. `RINGLANE_ATTACK_SECONDS=3600` repeats all of them in
-//! random order for an hour, on servers that live as long; `RINGLANE_SEED` repeats an order,
+//! random order for an hour, on servers that live as long; `RINGLANE_SEED` selects the order,
 //! `RINGLANE_ATTACK` runs only those with these words in their name, `RINGLANE_BINARY` names another
 //! server.
 //!
@@ -23,7 +23,7 @@ mod traffic;
 mod transactions;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use ringlane_harness::{Noise, cpu};
 
@@ -32,11 +32,6 @@ use scene::{Attack, Scene};
 fn figure(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
-}
-
-fn seed() -> u64 {
-    let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970");
-    figure("RINGLANE_SEED").unwrap_or(clock.as_nanos() as u64 | 1)
 }
 
 /// Whether this attack is asked for.
@@ -86,9 +81,7 @@ impl Campaign {
 fn once(attacks: &[Attack]) {
     // The bystander must be disturbed by this attack alone.
     let _cpu = cpu::exclusive();
-    let seed = seed();
-    println!("RINGLANE_SEED={seed}");
-    let mut noise = Noise::new(seed);
+    let mut noise = Noise::new(ringlane_seeded::seed());
     let mut campaign = Campaign::default();
     attacks.iter().filter(is_wanted).for_each(|attack| campaign.run(attack, &mut noise));
     campaign.end();
@@ -139,9 +132,7 @@ fn outsiders_at_the_cluster_ports() {
 fn all_of_them_for_as_long_as_asked() {
     let seconds = figure("RINGLANE_ATTACK_SECONDS").unwrap_or(60);
     let _cpu = cpu::exclusive();
-    let seed = seed();
-    println!("RINGLANE_SEED={seed}, {seconds} s");
-    let mut noise = Noise::new(seed);
+    let mut noise = Noise::new(ringlane_seeded::seed());
     let lists: [&[Attack]; 8] = [
         &stalls::ATTACKS,
         &resets::ATTACKS,

@@ -17,7 +17,7 @@ mod worker;
 
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use ringlane_harness::{Client, Noise, Server, cpu};
 
@@ -70,11 +70,9 @@ fn run(phase: &Phase) {
     let share = Duration::from_secs(share.max(1));
     let begun = Instant::now();
     while begun.elapsed() + Duration::from_secs(1) < share {
-        let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970");
-        let seed = figure("RINGLANE_SEED").unwrap_or(clock.as_nanos() as u64 | 1);
         let span = (share - begun.elapsed()).min(Duration::from_secs(PHASE_SECONDS_MAX));
-        println!("{}: RINGLANE_SEED={seed}, {} s", phase.name, span.as_secs());
-        one_run(phase, seed, span);
+        println!("{}: {} s", phase.name, span.as_secs());
+        one_run(phase, ringlane_seeded::seed(), span);
     }
 }
 

@@ -1,8 +1,8 @@
 //! Engines without sockets: however input is cut, and however many cores share the keys, a client
 //! gets the same bytes in the same order.
 
-use proptest::prelude::*;
 use ringlane_protocol::Limits;
+use ringlane_seeded::prelude::*;
 use ringlane_testing::node::{HASH_SEED, NOW, NodeSettings, TestNode};
 use ringlane_types::hash::core_of;
 
@@ -31,7 +31,7 @@ fn with_counts(node: TestNode) -> Vec<u8> {
 /// Commands whose answers hold no CAS token: those are given per core.
 fn command() -> impl Strategy<Value = String> {
     let key = || (0..12u32).prop_map(|n| format!("key{n}"));
-    let keys = || proptest::collection::vec(key(), 1..30).prop_map(|keys| keys.join(" "));
+    let keys = || prop::collection::vec(key(), 1..30).prop_map(|keys| keys.join(" "));
     let value = || "[a-z0-9]{0,40}";
     let number = || 0..1000u32;
     prop_oneof![
@@ -59,9 +59,9 @@ proptest! {
 
     #[test]
     fn any_number_of_cores_and_any_cut_give_the_same_answers(
-        commands in proptest::collection::vec(command(), 1..60),
-        cuts in proptest::collection::vec(1usize..200, 0..40),
-        choices in proptest::collection::vec(0usize..1000, 1..20),
+        commands in prop::collection::vec(command(), 1..60),
+        cuts in prop::collection::vec(1usize..200, 0..40),
+        choices in prop::collection::vec(0usize..1000, 1..20),
         core_count in 2u32..6,
         quantum in 1i32..40,
         streamed in 1u32..40,
@@ -83,7 +83,7 @@ proptest! {
 /// allowance meets changes of the same key before and after it.
 fn long_command() -> impl Strategy<Value = String> {
     let key = || (0..4u32).prop_map(|n| format!("key{n}"));
-    let keys = || proptest::collection::vec(key(), 1..8).prop_map(|keys| keys.join(" "));
+    let keys = || prop::collection::vec(key(), 1..8).prop_map(|keys| keys.join(" "));
     let length = || prop_oneof![2 => 0usize..100, 2 => 1000..9000usize, 1 => 9000..60_000usize];
     prop_oneof![
         4 => keys().prop_map(|keys| format!("get {keys}\r\n")),
@@ -112,9 +112,9 @@ proptest! {
 
     #[test]
     fn values_of_any_length_give_the_same_answers_and_are_not_piled_up(
-        commands in proptest::collection::vec(long_command(), 1..60),
-        cuts in proptest::collection::vec(1usize..5000, 0..40),
-        choices in proptest::collection::vec(0usize..1000, 1..20),
+        commands in prop::collection::vec(long_command(), 1..60),
+        cuts in prop::collection::vec(1usize..5000, 0..40),
+        choices in prop::collection::vec(0usize..1000, 1..20),
         core_count in 1u32..5,
         streamed in prop_oneof![1u32..9000, 9000..60_000u32],
     ) {
@@ -141,9 +141,9 @@ proptest! {
     /// and the client stays in step; values of this core need none.
     #[test]
     fn a_value_without_memory_is_refused_and_only_that(
-        lengths in proptest::collection::vec((0u32..6, 0usize..3000), 1..40),
+        lengths in prop::collection::vec((0u32..6, 0usize..3000), 1..40),
         piece in 1usize..200,
-        choices in proptest::collection::vec(0usize..1000, 1..20),
+        choices in prop::collection::vec(0usize..1000, 1..20),
     ) {
         const STREAMED: u32 = 400;
         const ADMITTED: usize = 1500;

@@ -231,7 +231,7 @@ const fn bit(number: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
 
@@ -334,7 +334,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_window_accepts_each_recent_number_once(
-            steps in proptest::collection::vec(-1500i64..1500, 1..300),
+            steps in prop::collection::vec(-1500i64..1500, 1..300),
         ) {
             let mut window = ReplayWindow::default();
             let mut seen = std::collections::HashSet::new();

@@ -263,7 +263,7 @@ fn read_message(reader: &mut Reader<'_>) -> Result<foca::Message<Identity>, Code
 #[cfg(test)]
 mod tests {
     use foca::{Codec, Header, Identity as _, Member, Message, State};
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
 

@@ -114,7 +114,7 @@ impl Provenance {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
     use ringlane_types::key::Databases;

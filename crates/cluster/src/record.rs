@@ -278,7 +278,7 @@ impl RetentionTimes {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
 
@@ -336,8 +336,8 @@ mod tests {
 
     fn records() -> impl Strategy<Value = RecordBuf> {
         // Few versions and values, so that equal versions with different content are common.
-        (1u64..4, 0u64..3, 0u32..2, proptest::option::of(proptest::collection::vec(0u8..2, 0..3)))
-            .prop_map(|(version, deadline, flags, value)| {
+        (1u64..4, 0u64..3, 0u32..2, prop::option::of(prop::collection::vec(0u8..2, 0..3))).prop_map(
+            |(version, deadline, flags, value)| {
                 let mut record = RecordBuf { version: Version(version), ..Default::default() };
                 if let Some(value) = value {
                     let deadline = Deadline::from_millis(deadline);
@@ -346,7 +346,8 @@ mod tests {
                     record.value = value;
                 }
                 record
-            })
+            },
+        )
     }
 
     proptest! {
@@ -366,8 +367,8 @@ mod tests {
 
         #[test]
         fn replicas_that_saw_the_same_records_agree(
-            records in proptest::collection::vec(records(), 1..12),
-            shuffled in any::<proptest::sample::Index>(),
+            records in prop::collection::vec(records(), 1..12),
+            shuffled in any::<prop::sample::Index>(),
         ) {
             let mut one = RecordBuf::default();
             let mut other = RecordBuf::default();

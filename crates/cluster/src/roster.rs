@@ -459,7 +459,7 @@ impl RosterChange {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
 

@@ -170,7 +170,7 @@ impl VersionClock {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
 
@@ -238,7 +238,7 @@ mod tests {
         /// it heard of, and no two nodes with different tie-breaks give an equal one.
         #[test]
         fn versions_respect_what_their_node_knew(
-            steps in proptest::collection::vec((0usize..3, 0u64..20_000, proptest::option::of(0usize..3)), 1..200),
+            steps in prop::collection::vec((0usize..3, 0u64..20_000, prop::option::of(0usize..3)), 1..200),
         ) {
             let mut clocks = [clock(0), clock(1), clock(2)];
             let mut latest = [Version::NONE; 3];

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::testing::Heap;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
 
 mod groups;

@@ -45,7 +45,7 @@ impl fmt::Display for Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     #[test]
     fn every_suffix_is_a_power_of_1024_in_any_case() {

@@ -307,7 +307,7 @@ fn tau(share: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     #[test]
     fn counts_are_near_the_truth() {

@@ -156,7 +156,7 @@ fn walk_back(rows: &Rows, [first, second]: [&[u8]; 2], mut find: impl FnMut(Matc
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
     use ringlane_types::data::{Data, DataItem};
 
     /// The answer of LCS as Redis computes it: a table of numbers, then the way back.
@@ -194,8 +194,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_is_the_one_that_redis_finds(
-            first in proptest::collection::vec(b'a'..b'e', 0..200),
-            second in proptest::collection::vec(b'a'..b'e', 0..200),
+            first in prop::collection::vec(b'a'..b'e', 0..200),
+            second in prop::collection::vec(b'a'..b'e', 0..200),
         ) {
             let expected = naive(&first, &second);
             let bytes = answer(CommonForm::Bytes, [&first, &second]);

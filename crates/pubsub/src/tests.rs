@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 use ringlane_types::glob::Pattern;
 
 fn text(frame: &[u8]) -> String {

@@ -149,7 +149,7 @@ fn rotated<const BITS: u32>(lanes: u32x8) -> u32x8 {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::super::RingHash;
     use super::*;
@@ -166,8 +166,8 @@ mod tests {
     proptest! {
         #[test]
         fn lanes_do_not_mix(
-            keys in proptest::collection::vec(
-                proptest::collection::vec(any::<u8>(), 0..=250),
+            keys in prop::collection::vec(
+                prop::collection::vec(any::<u8>(), 0..=250),
                 0..=LANES,
             ),
         ) {

@@ -1,4 +1,4 @@
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::*;
 
@@ -172,10 +172,10 @@ proptest! {
     #[test]
     fn lookup_equals_the_rule(
         first in 1u32..4,
-        weights in proptest::collection::vec(0u32..4, 0..12),
+        weights in prop::collection::vec(0u32..4, 0..12),
         points_per_weight in 1u32..40,
         replicas in 1u8..=8,
-        places in proptest::collection::vec(any::<u32>(), 50),
+        places in prop::collection::vec(any::<u32>(), 50),
         hash in 0..RingHash::NAMES.len(),
     ) {
         let (_, hash) = RingHash::NAMES[hash];

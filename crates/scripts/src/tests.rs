@@ -2,8 +2,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proptest::prelude::*;
 use ringlane_protocol::resp::RespCommand::{self, *};
+use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::{Data, DataItem, DataWriter};
 
@@ -231,10 +231,10 @@ fn literal() -> impl Strategy<Value = String> {
         any::<bool>().prop_map(|yes| yes.to_string()),
         (any::<i64>(), 20..64u32).prop_map(|(number, shift)| (number >> shift).to_string()),
         any::<i16>().prop_map(|number| format!("{number}/8")),
-        proptest::collection::vec(any::<u8>(), 0..40).prop_map(text),
+        prop::collection::vec(any::<u8>(), 0..40).prop_map(text),
     ];
     leaf.prop_recursive(3, 40, 20, |inner| {
-        (proptest::collection::vec(inner, 0..20), any::<bool>()).prop_map(|(values, is_map)| {
+        (prop::collection::vec(inner, 0..20), any::<bool>()).prop_map(|(values, is_map)| {
             let field =
                 |(at, value)| if is_map { format!("k{at}={value},") } else { format!("{value},") };
             format!("{{{}}}", values.iter().enumerate().map(field).collect::<String>())
@@ -260,7 +260,7 @@ proptest! {
 
     #[test]
     fn no_bytes_upset_the_parsers(
-        bytes in proptest::collection::vec(any::<u8>(), 0..40),
+        bytes in prop::collection::vec(any::<u8>(), 0..40),
         syntax in r#"[\]\[{}()"\\:,%^$*+?.<>!abcdfisux0-9 -]{0,14}"#,
     ) {
         let script = b"for _, a in ipairs(ARGV) do for _, b in ipairs(ARGV) do

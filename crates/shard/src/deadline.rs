@@ -67,7 +67,7 @@ pub(super) fn decode(code: u32, base_millis: u64) -> Deadline {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     #[test]
     fn never_stays_never() {

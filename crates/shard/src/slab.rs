@@ -497,7 +497,7 @@ pub(super) fn page_bytes_for(memory_bytes: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     fn allocate(slab: &mut Slab, class: u8) -> Option<ItemRef> {
         let chunk = slab.allocate(class).or_else(|| {

@@ -313,7 +313,7 @@ fn next_set_bit(words: &[u64; SLOTS / 64], from: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     const START: u64 = 1_700_000_000_123;
 

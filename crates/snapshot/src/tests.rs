@@ -1,5 +1,5 @@
-use proptest::collection::vec;
-use proptest::prelude::*;
+use ringlane_seeded::collection::vec;
+use ringlane_seeded::prelude::*;
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::time::{Deadline, Instant};

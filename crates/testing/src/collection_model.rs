@@ -178,7 +178,7 @@ fn word_of(item: DataItem<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 60, max_shrink_iters: 50, ..ProptestConfig::default() })]

@@ -494,7 +494,7 @@ impl Input<'_> {
 #[cfg(test)]
 mod tests {
     use super::run;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(400))]

@@ -236,7 +236,7 @@ impl DataWriter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     #[test]
     fn each_kind_of_item_reads_back() {
@@ -272,7 +272,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_upset_the_reader(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+        fn no_bytes_upset_the_reader(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
             prop_assert!(Data(&bytes).count() <= bytes.len());
         }
     }

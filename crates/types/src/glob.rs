@@ -234,7 +234,7 @@ mod tests {
         assert!(is("*?", 1001) && is("**a", 50_000));
         assert!(!is("*?", 1000) && !is("*", 5000) && !is("\\*a", 2000) && !is("[*]", 2000));
     }
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     fn matches(pattern: &[u8], text: &[u8]) -> bool {
         Pattern::new(pattern).expect("it is short").matches(text)

@@ -271,7 +271,7 @@ const fn finish(sum: u128) -> u64 {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
     use std::collections::HashSet;
 
     #[test]

@@ -4,7 +4,7 @@ use super::{HARNESS, Source, has_path};
 
 /// A module is in the file that its name gives. Shared test code belongs in a crate.
 pub fn path_attributes(source: &Source, breaches: &mut Vec<String>) {
-    if ["src/", "crates/", "fuzz/"].iter().any(|tree| source.path.starts_with(tree)) {
+    if source.path.starts_with("fuzz/") {
         return;
     }
     for (number, line) in source.code() {

@@ -1,6 +1,6 @@
 //! Processes that are killed at random while a client writes, which knows what each key may hold afterwards.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use ringlane_harness::{Client, Noise, Server, resp};
 
@@ -99,7 +99,7 @@ fn await_walks(home: &Home, server: &Server) {
 
 #[test]
 fn after_a_kill_under_load_a_core_has_all_that_it_has_acknowledged_or_nothing() {
-    let seed = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
+    let seed = ringlane_seeded::seed();
     let rounds = std::env::var("RINGLANE_KILLS").map_or(ROUNDS, |it| it.parse().unwrap());
     let (home, mut random) = (Home::new("killing"), Noise::new(seed));
     let (flags, mut possible) = (["-m", "24"], vec![vec![Content::new()]; KEYS]);

@@ -1,4 +1,4 @@
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::*;
 use crate::frame::{Opened, Opener};
@@ -302,7 +302,7 @@ proptest! {
 
     #[test]
     fn every_message_arrives_once_and_long_ones_of_a_class_in_order(
-        said in proptest::collection::vec((0..3usize, 0usize..400_000, any::<bool>()), 1..60),
+        said in prop::collection::vec((0..3usize, 0usize..400_000, any::<bool>()), 1..60),
     ) {
         let mut way = Way::new(MESSAGE_MAX);
         let mut expected = Vec::new();

@@ -1,4 +1,4 @@
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::super::frame::Opened;
 use super::super::quorum::Replication;
@@ -270,7 +270,7 @@ proptest! {
     fn any_bytes_are_taken_without_panic(
         kind in 0u8..6,
         version in 0u16..3,
-        bytes in proptest::collection::vec(any::<u8>(), 0..200),
+        bytes in prop::collection::vec(any::<u8>(), 0..200),
         dialled: bool,
         keyed: bool,
     ) {

@@ -1,4 +1,4 @@
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::super::roster_consensus;
 use super::*;

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::super::roster::tests::member;
 use super::*;
@@ -335,7 +335,7 @@ proptest! {
         seed: u64,
         loss_percent in 0u32..40,
         delay_millis_max in 1u64..2_000,
-        requests in proptest::collection::vec((0usize..5, 0usize..4, any::<bool>(), 0u64..3_000), 1..12),
+        requests in prop::collection::vec((0usize..5, 0usize..4, any::<bool>(), 0u64..3_000), 1..12),
     ) {
         let ids = ["a", "b", "c", "d", "e"];
         let mut world = World::with_members(seed, &ids);

@@ -66,7 +66,7 @@ impl ExactSizeIterator for BlockList {}
 mod tests {
     use super::super::Block;
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     fn block(id: u32) -> Block {
         Block { id: BlockId(id), count: 1, bytes: id, order: 0 }
@@ -78,7 +78,7 @@ mod tests {
         fn a_list_stays_as_it_was_whatever_is_done_to_the_blocks(
             ends in (0..700usize, 0..700usize),
             is_reversed: bool,
-            changes in proptest::collection::vec((0..4, 0..700usize), 0..600),
+            changes in prop::collection::vec((0..4, 0..700usize), 0..600),
         ) {
             let (mut blocks, mut model) = (Blocks::default(), Vec::from_iter((0..700).map(block)));
             model.iter().for_each(|block| blocks.push(*block));

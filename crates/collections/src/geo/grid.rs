@@ -163,7 +163,7 @@ fn gather(bits: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     #[test]
     fn palermo_is_where_the_pages_of_redis_have_it() {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::layout::{compare, push_listed, push_string, score};
 use crate::testing::Heap;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 fn listed(sequence: &Sequence, memory: &Heap) -> Vec<Vec<u8>> {
     let mut all = Vec::new();

@@ -1,7 +1,7 @@
 //! Stores of Redis' protocol whose value is received apart: they do what they do when all arrives at once.
 
-use proptest::prelude::*;
 use ringlane_protocol::Limits;
+use ringlane_seeded::prelude::*;
 use ringlane_testing::node::{HASH_SEED, NodeSettings, TestNode};
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::core_of;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bumpalo::Bump;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::governor_notice::GovernorNotice;

@@ -6,8 +6,8 @@ mod bench;
 use std::collections::BTreeMap;
 
 use bench::Bench;
-use proptest::prelude::*;
-use proptest::sample::select;
+use ringlane_seeded::prelude::*;
+use ringlane_seeded::sample::select;
 use ringlane_shard::Eviction;
 use ringlane_types::call::Function::{self, *};
 use ringlane_types::program::ProgramKind::{self, *};
@@ -59,8 +59,8 @@ proptest! {
 
     #[test]
     fn sets_are_combined_as_maps_are(
-        contents in proptest::array::uniform3(proptest::collection::btree_map("[a-z]{1,2}", 1..9i64, 0..400)),
-        chosen in proptest::collection::vec((0..3usize, 1..4i64), 1..4),
+        contents in prop::array::uniform3(prop::collection::btree_map("[a-z]{1,2}", 1..9i64, 0..400)),
+        chosen in prop::collection::vec((0..3usize, 1..4i64), 1..4),
         (kind, stored) in select(&[(ZInter, ZInterStore), (ZUnion, ZUnionStore), (ZDiff, ZDiffStore)]),
         aggregate in select(&["SUM", "MIN", "MAX"]),
         target in 0..4,
@@ -94,7 +94,7 @@ proptest! {
 
     #[test]
     fn lists_are_sorted_as_vectors_are(
-        mut list in proptest::collection::vec(0..200u32, 0..400),
+        mut list in prop::collection::vec(0..200u32, 0..400),
         (by, is_descending, gets) in any::<(bool, bool, bool)>(),
         (offset, count) in (-1..100i64, -1..400i64),
         target in select(&["list", "other"]),
@@ -128,7 +128,7 @@ proptest! {
 
     #[test]
     fn no_arguments_upset_a_program(
-        commands in proptest::collection::vec((1..28u8, proptest::collection::vec(select(&[
+        commands in prop::collection::vec((1..28u8, prop::collection::vec(select(&[
             "l", "s", "z", "z", "0", "1", "2", "-1", "9223372036854775807", "-9223372036854775808", "inf", "LEFT",
             "MIN", "COUNT", "LIMIT", "WEIGHTS", "AGGREGATE", "BY", "GET", "STORE", "*", "BYSCORE", "BYLEX", "REV", "km",
         ]), 0..9)), 200),

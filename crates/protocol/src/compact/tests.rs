@@ -1,8 +1,8 @@
 //! What the decoder makes of frames, whole, split and broken, and what the encoder leaves unsaid.
 
 use bumpalo::Bump;
-use proptest::collection::vec;
-use proptest::prelude::*;
+use ringlane_seeded::collection::vec;
+use ringlane_seeded::prelude::*;
 
 use super::client::{EntryWriter, Frame, ResponseFrame as Received};
 use super::opcode::{HEADER_BYTES, request_flags};

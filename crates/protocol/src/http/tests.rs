@@ -1,5 +1,5 @@
 use bumpalo::Bump;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::head::{HEAD_BYTES_MAX, Head};
 use crate::pieces::{NOW, asked};

@@ -5,7 +5,7 @@ use crate::login_step::LOGIN_BYTES_MAX;
 use crate::pieces::asked;
 use crate::{Context, Decoder, Limits, Protocols, Reply, ReplyForm, Step, compact};
 use bumpalo::Bump;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::users::Credentials;
 use ringlane_types::users::{Rights, User};

@@ -1,8 +1,8 @@
 //! What the decoder makes of packets, and the bytes memcached 1.6.18 was seen to answer.
 
 use bumpalo::Bump;
-use proptest::collection::vec;
-use proptest::prelude::*;
+use ringlane_seeded::collection::vec;
+use ringlane_seeded::prelude::*;
 
 use super::*;
 use crate::pieces::{NOW, asked};

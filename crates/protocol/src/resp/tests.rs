@@ -5,7 +5,7 @@ use super::{NOT_FIRST, NOT_LAST, RESP_COMMANDS, RespDecoder};
 use crate::pieces::{NOW, asked};
 use crate::{Answer, Context, Decoder, Limits, Step};
 use bumpalo::Bump;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::HashSecret;
 

@@ -169,7 +169,7 @@ impl<'b> Iterator for Tokens<'b> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     #[test]
     fn runs_of_spaces_separate_like_one_and_tabs_do_not() {
@@ -208,7 +208,7 @@ mod tests {
 
         #[test]
         fn token_end_is_the_first_space_or_newline(
-            bytes in proptest::collection::vec(
+            bytes in prop::collection::vec(
                 prop_oneof![4 => any::<u8>(), 1 => Just(b' '), 1 => Just(b'\n'), 1 => Just(b'!'),
                     1 => Just(0x0b)], 0..40)
         ) {

@@ -1,7 +1,7 @@
 //! The index as a set, what it costs, and chains at their limit.
 
 use super::*;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 use ringlane_types::hash::HashSecret;
 
 const PAGE: usize = 64 << 10;

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::*;
 use crate::item::Head;

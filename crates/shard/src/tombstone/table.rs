@@ -335,7 +335,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
     use ringlane_types::hash::HashSecret;
 
     const NOW: Instant = Instant::from_millis(1_700_000_000_000);

@@ -556,7 +556,7 @@ impl Pair<'_> {
 #[cfg(test)]
 mod tests {
     use super::{run, run_colliding};
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     proptest! {
         #[test]

@@ -1,6 +1,6 @@
 use std::io::{Read, Write};
 
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 use rustls::{ALL_VERSIONS, ClientConnection};
 
 use super::*;
@@ -79,9 +79,9 @@ proptest! {
     #[test]
     fn bytes_pass_however_they_are_cut(
         version in 0..2usize,
-        record_bytes in proptest::option::of(32..200usize),
+        record_bytes in prop::option::of(32..200usize),
         piece_bytes in prop_oneof![1..20usize, 1..20_000usize],
-        messages in proptest::collection::vec((0..40_000usize, any::<bool>()), 1..4),
+        messages in prop::collection::vec((0..40_000usize, any::<bool>()), 1..4),
     ) {
         let (mut pair, mut said) = (Pair::new(version, record_bytes), Vec::new());
         for (bytes, updates_keys) in messages {

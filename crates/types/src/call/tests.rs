@@ -1,13 +1,14 @@
 use super::*;
+use ringlane_seeded::prelude::*;
 
-proptest::proptest! {
+proptest! {
     #[test]
     fn short_lengths_are_read_like_any(line in "[$]?[/0-9:]{0,3}\r?\n?x?") {
         assert_eq!(bulk_length(line.as_bytes()), any_bulk_length(line.as_bytes()));
     }
 
     #[test]
-    fn a_text_is_a_number_if_that_is_how_the_number_is_written(text in proptest::collection::vec(proptest::sample::select(&b"-+00123456789999"[..]), 0..22)) {
+    fn a_text_is_a_number_if_that_is_how_the_number_is_written(text in prop::collection::vec(prop::sample::select(&b"-+00123456789999"[..]), 0..22)) {
         let text = String::from_utf8(text).unwrap();
         let number = text.parse::<i64>().ok().filter(|number| number.to_string() == text);
         assert_eq!(integer(text.as_bytes()), number);

@@ -1,9 +1,9 @@
 //! Everything the vocabulary can say survives the trip, and no bytes upset the decoders.
 
-use proptest::collection::vec;
-use proptest::option;
-use proptest::prelude::*;
-use proptest::sample::select;
+use ringlane_seeded::collection::vec;
+use ringlane_seeded::option;
+use ringlane_seeded::prelude::*;
+use ringlane_seeded::sample::select;
 
 use super::answer;
 use super::request::ask;

@@ -282,7 +282,7 @@ fn require(holds: bool, otherwise: Denial) -> Result<(), Denial> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
 

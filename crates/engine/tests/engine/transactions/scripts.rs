@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::{
     CORES, GUESTS, Mail, NOW, Node, PLACES, Value, counter_of_guests, mover_of_guests, performed,

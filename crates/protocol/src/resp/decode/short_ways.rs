@@ -260,7 +260,7 @@ impl RespDecoder {
 #[cfg(test)]
 mod tests {
     use bumpalo::Bump;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     use super::*;
     use crate::Limits;

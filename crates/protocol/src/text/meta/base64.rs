@@ -64,7 +64,7 @@ fn bytes(quad: [u8; 4]) -> Option<[u8; 3]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use ringlane_seeded::prelude::*;
 
     fn encoded(key: &[u8]) -> Vec<u8> {
         let mut text = Vec::new();

@@ -1,7 +1,7 @@
 //! Rules of the meta commands: what a line asks for, and how each outcome is told.
 
 use bumpalo::Bump;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 use super::MetaForm;
 use crate::text::{TextDecoder, TextError};

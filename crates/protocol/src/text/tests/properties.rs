@@ -1,7 +1,7 @@
 //! The properties that every input must keep: no bytes are refused, and how they are split changes nothing.
 
 use super::*;
-use proptest::prelude::*;
+use ringlane_seeded::prelude::*;
 
 const SHORT_WORDS: &[&str] = &[
     "get", "gets", "gat", "gats", "set", "add", "replace", "append", "prepend", "cas", "delete",
