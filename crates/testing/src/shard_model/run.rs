@@ -17,6 +17,7 @@ use std::time::Duration;
 
 mod input;
 mod pins;
+mod self_eviction;
 
 pub(crate) use input::Input;
 
@@ -47,22 +48,8 @@ fn run_with(secret: &HashSecret, bytes: &[u8]) {
                 [choice as usize >> 2 & 3],
         },
     };
-    let core_count = 1 + (choice >> 6) as u32;
-    let shard = Shard::new(&config, Rc::new(secret.clone()), core_count - 1, core_count);
-    let mut pair = Pair {
-        model: Model::new(config.item_bytes_max as u64, shard.frequency_mask()),
-        shard,
-        secret,
-        evicts: config.eviction != Eviction::None,
-        now: Instant::from_millis(1_700_000_000_000 + input.byte() as u64 * 77_777_777),
-        last_cas: 0,
-        core: core_count as u64 - 1,
-        core_count: core_count as u64,
-        database: Database::FIRST,
-        others: HashMap::new(),
-        pins: HashMap::new(),
-        filler: 0,
-    };
+    let now = Instant::from_millis(1_700_000_000_000 + input.byte() as u64 * 77_777_777);
+    let mut pair = Pair::new(&config, secret, 1 + (choice >> 6) as u32, now);
     while !input.0.is_empty() {
         pair.step(&mut input);
     }
@@ -88,7 +75,26 @@ struct Pair<'a> {
     filler: u32,
 }
 
-impl Pair<'_> {
+impl<'a> Pair<'a> {
+    /// An empty shard, which is the last of `core_count`, and its model.
+    fn new(config: &ShardConfig, secret: &'a HashSecret, core_count: u32, now: Instant) -> Self {
+        let shard = Shard::new(config, Rc::new(secret.clone()), core_count - 1, core_count);
+        Self {
+            model: Model::new(config.item_bytes_max as u64, shard.frequency_mask()),
+            shard,
+            secret,
+            evicts: config.eviction != Eviction::None,
+            now,
+            last_cas: 0,
+            core: core_count as u64 - 1,
+            core_count: core_count as u64,
+            database: Database::FIRST,
+            others: HashMap::new(),
+            pins: HashMap::new(),
+            filler: 0,
+        }
+    }
+
     fn step(&mut self, input: &mut Input<'_>) {
         match input.byte() % 34 {
             0..=5 => self.get(input),
@@ -155,7 +161,9 @@ impl Pair<'_> {
 
     fn finish(mut self) {
         self.shard.check_invariants();
-        for item in std::mem::take(&mut self.pins) {
+        let mut pins = Vec::from_iter(std::mem::take(&mut self.pins));
+        pins.sort_by_key(|(item, _)| *item);
+        for item in pins {
             (0..item.1.count).for_each(|_| self.shard.unpin(item.0));
         }
         self.shard.check_invariants();
@@ -451,7 +459,9 @@ impl Pair<'_> {
             self.model.items.remove(key);
         }
         let request = Request { key, hash: self.hash(key), operation };
+        let evictions_before = self.shard.counters().evictions;
         let answer = Answer::of(&self.shard.execute(&request, self.now), key);
+        let has_evicted = self.shard.counters().evictions > evictions_before;
         let counters_before = self.model.counters.clone();
         let item_before = self.model.items.get(key).cloned();
 
@@ -460,8 +470,11 @@ impl Pair<'_> {
         if expected != answer && answer == Answer::OutOfMemory {
             return self.out_of_memory(key, &model_operation, item_before);
         }
+        // The operation may have evicted its own item, and then found the key missing.
         if let Some(before) = item_before
-            && (expected != answer || !self.counters_agree())
+            && (expected != answer
+                || !self.counters_agree()
+                || has_evicted && self.item_differs(key))
         {
             let after = self.model.items.insert(key.to_vec(), before);
             if self.may_be_gone(key) {
