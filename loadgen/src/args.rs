@@ -17,7 +17,7 @@ use crate::workload::sizes::{Sizes, amount};
 use ringlane_client::address::{Address, NamedNode};
 use ringlane_client::login::Login;
 
-/// Load generator for memcached-compatible servers: open loop, with every answer verified.
+/// Load generator for memcached and Redis servers: open loop, with every reply verified.
 #[derive(Debug, Parser)]
 #[command(name = "ringload", version, max_term_width = 100)]
 pub(crate) struct CommandLine {
@@ -166,7 +166,7 @@ pub(crate) struct OutputArgs {
     /// Write the latency histogram for HdrHistogram tools; files are numbered for several runs.
     #[arg(long, value_name = "FILE")]
     pub hgrm: Option<std::path::PathBuf>,
-    /// Omit the line per second.
+    /// Omit the progress line printed every second.
     #[arg(long, short)]
     pub quiet: bool,
 }
@@ -199,7 +199,7 @@ pub(crate) struct TargetArgs {
     /// Binary protocol: do not send keys to their core's own port, even if the server offers it.
     #[arg(long)]
     pub no_shard_ports: bool,
-    /// Redis' protocol: send each key to the master of its slot, by CLUSTER SLOTS and MOVED.
+    /// Redis protocol: send each key to the master of its slot, by CLUSTER SLOTS and MOVED.
     #[arg(long, conflicts_with_all = ["nodes", "tls_ca"])]
     pub redis_cluster: bool,
     /// Protocol to use.
@@ -211,7 +211,7 @@ pub(crate) struct TargetArgs {
     /// The user's password; other users of this machine can see it.
     #[arg(long, value_name = "PASSWORD", requires = "user")]
     pub password: Option<String>,
-    /// Use TLS, and trust the authorities in this PEM file. Nodes and cores are not discovered then.
+    /// Use TLS, and trust the CAs in this PEM file. Disables discovery of nodes and cores.
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<std::path::PathBuf>,
     /// The name that the server's certificate must have.
@@ -243,7 +243,7 @@ impl TargetArgs {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Workload")]
 pub(crate) struct WorkloadArgs {
-    /// Shares of commands: get, set, delete, incr, multiget; in Redis' protocol also exists,
+    /// Shares of commands: get, set, delete, incr, multiget; in the Redis protocol also exists,
     /// expire, multiset, and transaction (MULTI, a set for each key, EXEC).
     #[arg(long, default_value = "get=9,set=1")]
     pub mix: Mix,
@@ -263,7 +263,7 @@ pub(crate) struct WorkloadArgs {
     /// Lengths of values: 32, 10-1000, or weighted 32:50,1KiB:30,100KiB:20.
     #[arg(long, default_value = "32")]
     pub value_bytes: Sizes,
-    /// Exptime of sets and expires in seconds, in the same forms; 0 means never, for expires a day.
+    /// TTL in seconds, in the forms of --value-bytes; 0 means none for set, one day for expire.
     #[arg(long, default_value = "0")]
     pub ttl: Sizes,
     /// Keys in a multiget, multiset or transaction.
@@ -272,7 +272,7 @@ pub(crate) struct WorkloadArgs {
     /// Write each key that a get missed.
     #[arg(long)]
     pub cache_aside: bool,
-    /// How strictly to check answers.
+    /// How strictly to check replies.
     #[arg(long, value_enum, default_value = "full")]
     pub verify: Verify,
     /// Random seed.
@@ -289,7 +289,7 @@ pub(crate) struct Load {
     #[arg(long, value_enum, default_value = "auto", num_args = 0..=1,
         default_missing_value = "yes", require_equals = true)]
     pub populate: Populate,
-    /// Closed loop: send the next request when an answer has arrived.
+    /// Closed loop: send the next request when a reply has arrived.
     #[arg(long, conflicts_with = "rate")]
     pub closed: bool,
     /// Open loop: requests per second, or a percentage of a short closed loop's rate.
@@ -301,7 +301,7 @@ pub(crate) struct Load {
     /// Total connections of all threads.
     #[arg(long, short, default_value_t = 50)]
     pub connections: usize,
-    /// Unanswered requests per connection.
+    /// Requests in flight per connection.
     #[arg(long, short, default_value_t = 1)]
     pub pipeline: usize,
     /// When a connection sends again in the closed loop.

@@ -27,7 +27,7 @@ pub(crate) enum LoadMode {
 /// When a closed-loop connection sends again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Refill {
-    /// When its whole pipeline is answered, as batching clients do.
+    /// When its whole pipeline has completed, as batching clients do.
     Batch,
     /// As soon as there is room.
     Sliding,

@@ -55,7 +55,7 @@ impl Acceptors {
                 Level::Warn,
                 LogKind::Accept,
                 listener,
-                format_args!("accepting connections pauses: {error}"),
+                format_args!("pausing before accepting more connections: {error}"),
             );
             self.paused_at = core.now;
             return self.paused.push(listener);

@@ -81,7 +81,7 @@ impl JournalKeeper {
             (std::thread::Builder::new().name("journal".into()), keeper.clone());
         match thread.spawn(move || running.run()) {
             Ok(_) => Ok(keeper),
-            Err(error) => Err(format!("cannot start the thread for the log: {error}")),
+            Err(error) => Err(format!("cannot start the write-ahead log thread: {error}")),
         }
     }
 
@@ -115,7 +115,10 @@ impl JournalKeeper {
     pub(super) fn fatal_failure(&self) -> Option<String> {
         (self.node.config.cluster.is_some() && self.shared.counted().failures > 0).then(|| {
             let directory = self.shared.config.directory.display();
-            format!("stopped since the log in {directory} could not be written: mend the disk, or make room on it")
+            format!(
+                "stopped because the write-ahead log in {directory} could not be written: \
+                repair the disk or free space on it"
+            )
         })
     }
 
@@ -256,8 +259,10 @@ impl JournalKeeper {
                 log::error!(kind = "log"; "{why}: the node stops");
                 self.node.stop();
             }
-            Some(why) => log::error!(kind = "log"; "{why}: writes are refused until it can"),
-            None => log::info!(kind = "log"; "the log can be written again"),
+            Some(why) => {
+                log::error!(kind = "log"; "{why}: writes are refused until the log is writable again")
+            }
+            None => log::info!(kind = "log"; "the write-ahead log can be written again"),
         }
         self.wake_cores();
     }

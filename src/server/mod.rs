@@ -412,7 +412,7 @@ fn run_core(
     if config.lock_memory
         && let Err(error) = prefaulter.lock_all()
     {
-        let error = io::Error::other(format!("cannot lock its memory: {error}"));
+        let error = io::Error::other(format!("cannot lock memory: {error}"));
         let _ = started.send((core, Err(error)));
         return;
     }

@@ -74,12 +74,12 @@ impl Recovered {
         }
         provenance.iter_mut().filter(|_| *is_partial).for_each(Provenance::mark_partial);
         if *cores_done == 0 && provenance.as_ref().is_some_and(|it| it.is_ahead_of(now)) {
-            *fault = Some("it was saved by a clock that was more than 30 s ahead of this one");
+            *fault = Some("it was saved with a clock more than 30 s ahead of the current time");
         }
         provenance.take_if(|_| fault.is_some());
         if provenance.is_none() && engine.shard.record_count() > 0 {
-            let why = fault.unwrap_or("it is not known which cluster it is of");
-            log::warn!(kind = "members"; "dropping the data that was loaded: {why}");
+            let why = fault.unwrap_or("the cluster that it belongs to is unknown");
+            log::warn!(kind = "members"; "discarding the loaded data: {why}");
         }
         engine.restore(provenance.as_mut(), now);
         *cores_done += 1;

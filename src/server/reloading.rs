@@ -70,15 +70,15 @@ impl Node {
     fn reload_settings(&self, file: &mut dyn SettingsFile) {
         let outcome = file.read_again(&|FileChanges { live, fixed }| {
             if self.change_settings(&live, "SIGHUP")?.is_empty() {
-                log::info!(kind = "settings"; "the configuration file was read again: no setting has changed");
+                log::info!(kind = "settings"; "reloaded the configuration file: no setting has changed");
             }
             if !fixed.is_empty() {
-                log::warn!(kind = "settings"; "changed in the file, but only a restart applies: {}", fixed.join(", "));
+                log::warn!(kind = "settings"; "changed in the file, but requires a restart: {}", fixed.join(", "));
             }
             Ok(())
         });
         if let Err(why) = outcome {
-            log::error!(kind = "settings"; "{why}; the settings stay as they were");
+            log::error!(kind = "settings"; "{why}; keeping the previous settings");
         }
     }
 
@@ -87,10 +87,8 @@ impl Node {
         let Some(tls) = &self.tls else { return };
         loop {
             let (level, line) = match tls.next_reload() {
-                Ok(at) => {
-                    (Level::Info, format!("TLS certificates were read again: valid until {at}"))
-                }
-                Err(why) => (Level::Error, format!("{why}; the certificates stay as they were")),
+                Ok(at) => (Level::Info, format!("reloaded the TLS certificates: valid until {at}")),
+                Err(why) => (Level::Error, format!("{why}; keeping the previous certificates")),
             };
             self.log(level, LogKind::Certificates, &line, format_args!("{line}"));
         }

@@ -74,7 +74,8 @@ impl Keeper {
         let directory = SnapshotDirectory::take(&config.directory)?;
         if journal_directory.is_none() && has_log(&config.directory) {
             log::warn!(kind = "log";
-                "{} has a log of writes, which is not read without --log-dir: what was changed after the last snapshot is back as it was",
+                "{} has a write-ahead log, which is not replayed without --log-dir: changes made \
+                 after the last snapshot are not restored",
                 config.directory.display()
             );
         }

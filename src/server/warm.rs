@@ -91,7 +91,9 @@ pub(super) fn begin(
     let free_bytes = check_room(config, &holder, old.as_ref().map(|it| &it.0))?;
     let judged = old.map(|file| judge(file, config, warm, &fresh.terms)).and_then(|judged| {
         judged
-            .inspect_err(|why| log::warn!(kind = "memory"; "{name} {why}: nothing of it is served"))
+            .inspect_err(
+                |why| log::warn!(kind = "memory"; "{name} {why}: skipping the warm restart"),
+            )
             .ok()
     });
     let (mut notes, seen) =
@@ -214,7 +216,8 @@ fn check_room(config: &Config, holder: &Holder, old: Option<&File>) -> Result<u6
     let needed = needed_bytes(config);
     if free + held < needed {
         return Err(format!(
-            "{} needs {} MiB, and its file system has room for {}: enlarge that, or lower --memory",
+            "{} needs {} MiB, but its file system has room for {}: enlarge the file system, or \
+             lower --memory",
             holder.name(),
             needed.div_ceil(1 << 20),
             (free + held) >> 20
@@ -280,7 +283,7 @@ fn reinsert(
     let has_room = free_bytes >= needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
     // On hugetlbfs it takes all of its pages at once.
     let Some(Ok(new)) = has_room.then(|| create(holder, fresh.clone())) else {
-        log::warn!(kind = "memory"; "{} has another layout, and there is no room to store its items anew", holder.name());
+        log::warn!(kind = "memory"; "{} has a different layout, and there is no room to convert its items", holder.name());
         mapping::empty(&old.file);
         return Ok((create(holder, fresh)?, Vec::new()));
     };
@@ -298,5 +301,5 @@ fn reinsert(
 }
 
 fn log_loss(core: usize, loss: MemoryLoss) {
-    log::warn!(kind = "memory"; "the memory of core {core} {loss}: its items are dropped");
+    log::warn!(kind = "memory"; "the shard of core {core} {loss}: its items are discarded");
 }

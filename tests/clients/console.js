@@ -83,7 +83,7 @@ async function showsTheNode(page) {
   await see(page, "1 of 1");
   await page.getByLabel("Where is a key?").fill("any");
   await press(page, "Find");
-  await see(page, "Kept by only.");
+  await see(page, "Stored on only.");
   await open(page, "Settings");
   await see(page, "A larger item is refused.");
   await see(page, "calls of 0 µs or more");

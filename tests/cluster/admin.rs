@@ -139,7 +139,7 @@ fn a_drained_node_takes_the_time_that_its_items_need() {
     assert!(refused(node, &["drain", "n1"]).contains("Give --yes to confirm"));
     assert!(refused(other, &["drain", "n1", "--yes"]).contains("ask the admin port of n1 itself"));
     let drained = shown(node, &["drain", "n1", "--yes"]);
-    assert!(drained.starts_with("n1 is drained: 1 of 1 nodes have all they need, "), "{drained}");
+    assert!(drained.starts_with("n1 is drained: 1 of 1 nodes are in sync, "), "{drained}");
     let ended = &mut cluster.nodes[1];
     wait_for("the process to end", || ended.exit_code() == Some(0));
     let mut client = cluster.nodes[0].client();

@@ -136,7 +136,7 @@ fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed()
         });
     }
     expect_changed(&cluster);
-    wait_until_said(&cluster.nodes[2], "keeping the data that was loaded");
+    wait_until_said(&cluster.nodes[2], "keeping the loaded data");
 
     stop(&mut cluster, 2);
     assert_eq!(cluster.nodes[0].client().ask("flush_all"), "OK");
@@ -157,7 +157,7 @@ fn data_from_before_lost_tombstones_is_dropped() {
     change(&cluster.nodes[0]);
     churn(&mut cluster.nodes[0].client(), 6000);
     cluster.nodes[2].start();
-    wait_until_said(&cluster.nodes[2], "no longer know all deletions");
+    wait_until_said(&cluster.nodes[2], "lack tombstones for some later deletions");
     expect_changed(&cluster);
 }
 
@@ -172,7 +172,7 @@ fn data_of_another_cluster_is_dropped() {
     let mut cluster = Cluster::of(vec![first]);
     cluster.nodes.push(second);
     cluster.nodes[1].start();
-    wait_until_said(&cluster.nodes[1], "it is of another cluster");
+    wait_until_said(&cluster.nodes[1], "it belongs to another cluster");
     cluster.wait_ready();
     expect(&cluster.nodes[1], 0..KEYS, None);
 }
@@ -312,7 +312,7 @@ fn a_core_that_was_caught_is_filled_before_it_answers_and_the_others_are_compare
     cluster.nodes[2].start();
     assert_eq!([0..100, 100..KEYS].map(|keys| hits(&cluster.nodes[2], keys)), [0, 500]);
     expect_changed(&cluster);
-    wait_until_said(&cluster.nodes[2], "of 1 of 2 cores");
+    wait_until_said(&cluster.nodes[2], "from 1 of 2 shards");
 }
 
 #[test]
@@ -368,7 +368,7 @@ fn a_node_that_has_lost_its_disk_and_starts_first_waits_for_the_data_of_the_othe
     // Longer than a node waits that keeps no data.
     std::thread::sleep(Duration::from_secs(5));
     cluster.nodes[1].start();
-    wait_until_said(&cluster.nodes[1], "keeping the data that was loaded");
+    wait_until_said(&cluster.nodes[1], "keeping the loaded data");
 }
 
 #[test]
@@ -398,7 +398,7 @@ fn tokens_survive_in_memory_and_too_many_have_the_last_snapshot_loaded() {
     let mut cluster = memory.cluster(1, &flags);
     assert_eq!(cluster.nodes[0].client().ask("ms chosen 1 E77\r\nx"), "HD");
     change(&cluster.nodes[0]);
-    for (more, words) in [(0, "took over"), (8000, "nothing is taken from")] {
+    for (more, words) in [(0, "took over"), (8000, "no items were recovered from")] {
         each(
             &mut cluster.nodes[0].client(),
             more,
@@ -429,5 +429,9 @@ fn a_member_tells_its_clients_that_it_is_loading_and_joins_afterwards() {
     std::fs::write(&path, bytes).expect("the node reads it");
     wait_until_said(&cluster.nodes[2], "loaded");
     expect_changed(&cluster);
-    assert!(!cluster.nodes[2].log().contains("dropping"), "{}", cluster.nodes[2].log());
+    assert!(
+        !cluster.nodes[2].log().contains("discarding the loaded data"),
+        "{}",
+        cluster.nodes[2].log()
+    );
 }

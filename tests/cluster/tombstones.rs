@@ -59,7 +59,7 @@ fn a_node_that_has_missed_more_deletions_than_are_kept_restores_no_key() {
     });
     cluster.nodes[2].resume();
     cluster.wait_ready();
-    assert!(cluster.nodes[2].log().contains("joining them without data"));
+    assert!(cluster.nodes[2].log().contains("rejoining without data"));
     client.ask("consistency all");
     each(&mut client, 200, |key| format!("mg key:{key}\r\n"), "EN\r\n");
     each(&mut client, 200, |key| format!("mg key:{}\r\n", key + 200), "HD\r\n");

@@ -117,7 +117,7 @@ fn items_of_redis_and_valkey_move_in_from_their_file_and_from_the_running_server
             && redis(&mut client, "HEXPIRE volatile 900 FIELDS 1 a") == "*1"
         {
             let said = warm(&plain_node(), &["--peer", &address]);
-            assert!(said.contains("13 stored, 1 left out (fields of hashes"), "{said}");
+            assert!(said.contains("13 stored, 1 left out (hash field expiry"), "{said}");
         }
         let (sound, snapshots) =
             (fs::read(&file).expect("it was saved"), directory.join("snapshots"));
@@ -125,8 +125,8 @@ fn items_of_redis_and_valkey_move_in_from_their_file_and_from_the_running_server
         changed[sound.len() / 2] ^= 1;
         for (bytes, fault) in [
             (&changed[..], "is damaged"),
-            (&sound[..sound.len() - 1], "cut short"),
-            (b"x", "no RDB file"),
+            (&sound[..sound.len() - 1], "truncated"),
+            (b"x", "not an RDB file"),
         ] {
             fs::write(&file, bytes).expect("it is ours");
             assert_refused(&["snapshot", "import", text(&snapshots), "--rdb", text(&file)], fault);

@@ -175,13 +175,13 @@ fn of_a_faulty_snapshot_nothing_is_served_and_the_one_before_is_loaded() {
     };
     for (path, bytes, fault) in [
         (&file, changed(&file, sound.len() - 100), "is damaged"),
-        (&file, sound[..sound.len() - 32].to_vec(), "is cut short"),
+        (&file, sound[..sound.len() - 32].to_vec(), "is truncated"),
         (
             &file,
             fs::read(generation(&directory, 1).join("core-0")).expect("it is kept"),
             "is not the file",
         ),
-        (&manifest, b"REDIS0011 and so on".to_vec(), "is no file of a Ringlane snapshot"),
+        (&manifest, b"REDIS0011 and so on".to_vec(), "is not a Ringlane snapshot file"),
         (&manifest, changed(&manifest, 8), "has format 0"),
     ] {
         let (before, sentence) =

@@ -92,8 +92,8 @@ fn items_survive_stops_and_kills_and_other_cores_memory_and_policy() {
         (true, &[], "took over 505 items"),
         (false, &[], "took over 505 items"),
         (false, &["--eviction", "s3fifo"], "took over 505 items"),
-        (false, &["-t", "1", "-m", "6"], "stored 505 items anew"),
-        (true, &["--eviction", "none"], "stored 505 items anew"),
+        (false, &["-t", "1", "-m", "6"], "converted 505 items"),
+        (true, &["--eviction", "none"], "converted 505 items"),
     ];
     for (is_graceful, flags, line) in steps {
         if is_graceful {
@@ -176,7 +176,7 @@ fn memory_that_is_stale_old_or_of_another_format_gives_way_to_the_snapshot() {
     let cores: u64 = several_cores().parse().unwrap();
     let stride = (file().metadata().unwrap().len() - (2 << 20)) / cores;
     (0..cores).for_each(|core| file().write_all_at(&[0], (2 << 20) + core * stride).unwrap());
-    gives_way(&[], "caught within a change");
+    gives_way(&[], "in the middle of a write");
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn with_a_log_memory_is_taken_after_a_graceful_stop_and_the_log_stays_whole() {
         ("LLEN list", ":2"),
     ];
     let server = home.start(&logging);
-    home.await_line(&server, "may differ from the log");
+    home.await_line(&server, "may be out of sync with the write-ahead log");
     converse(&server, &kept);
     stop(server);
     let server = home.start(&logging);
@@ -273,7 +273,7 @@ fn a_place_that_cannot_keep_memory_is_refused_in_a_sentence() {
     assert!(refusal(&here).contains("another process"));
     stop(server);
     fs::set_permissions(&home.memory, fs::Permissions::from_mode(0o777)).unwrap();
-    assert!(refusal(&here).contains("others could put items"));
+    assert!(refusal(&here).contains("other users could put items"));
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn a_full_node_that_evicts_nothing_has_room_for_its_own_items_again() {
     stop(server);
     let (data, dump) = (scene.0.data(), "tests/data/valkey-9.rdb");
     let (code, said) = run(&["snapshot", "import", text(&data), "--rdb", dump]);
-    assert!(code == Some(1) && said.contains("has a log of writes"), "{said}");
+    assert!(code == Some(1) && said.contains("has a write-ahead log"), "{said}");
 }
 
 /// Fills every core of a node of 64 MiB.
@@ -519,7 +519,10 @@ fn the_log_makes_up_for_a_faulty_snapshot_and_nothing_older_than_a_hole_is_serve
     converse(&server, &[("EXISTS a b", ":0"), ("GET c", "1")]);
     server.wait_for("the warning", |_| scene.said().contains("is damaged at byte 61 of segment 2"));
     let (code, said) = run(&strict);
-    assert!(code == Some(1) && said.contains("another process keeps its log in"), "{said}");
+    assert!(
+        code == Some(1) && said.contains("another process keeps its write-ahead log in"),
+        "{said}"
+    );
 }
 
 #[test]

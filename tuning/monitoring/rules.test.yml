@@ -13,7 +13,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {instance: bad, severity: critical, job: ringlane}
-            exp_annotations: {summary: "bad does not answer at its admin port."}
+            exp_annotations: {summary: "bad is not responding on its admin port."}
 
   - interval: 1m
     input_series:
@@ -35,7 +35,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {instance: bad, severity: critical}
-            exp_annotations: {summary: "bad refuses requests because too few replicas answer."}
+            exp_annotations: {summary: "bad refuses requests because too few replicas respond."}
 
   - interval: 1m
     input_series:
@@ -46,7 +46,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
-            exp_annotations: {summary: "bad has kept a write for an absent replica for 11s."}
+            exp_annotations: {summary: "bad has held a hinted write for an unavailable replica for 11s."}
 
   - interval: 1m
     input_series:
@@ -76,7 +76,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
-            exp_annotations: {summary: "bad finds 79% of what is read."}
+            exp_annotations: {summary: "bad has a hit ratio of 79%."}
 
   - interval: 1m
     input_series:

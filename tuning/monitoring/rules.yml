@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer at its admin port."
+          summary: "{{ $labels.instance }} is not responding on its admin port."
 
       - alert: RinglaneMemberDead
         expr: ringlane_cluster_members{state="dead"} > 0
@@ -21,14 +21,14 @@ groups:
         expr: increase(ringlane_cluster_quorum_failures_total[5m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses requests because too few replicas answer."
+          summary: "{{ $labels.instance }} refuses requests because too few replicas respond."
 
       - alert: RinglaneReplicationLag
         expr: ringlane_cluster_replication_lag_seconds > 10
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has kept a write for an absent replica for {{ $value | humanizeDuration }}."
+          summary: "{{ $labels.instance }} has held a hinted write for an unavailable replica for {{ $value | humanizeDuration }}."
 
       # Below one call a second the slowest hundredth is a single call of an operator. Calls are counted
       # against the bucket that ends at 5.12 ms, since a percentile between two ends would be a guess.
@@ -49,7 +49,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} finds {{ $value | humanizePercentage }} of what is read."
+          summary: "{{ $labels.instance }} has a hit ratio of {{ $value | humanizePercentage }}."
 
       # Only a notice: a cache that evicts is meant to be full.
       - alert: RinglaneMemoryHigh

@@ -29,7 +29,7 @@ const WALK_PATIENCE: Duration = Duration::from_secs(600);
 const SAVE_PATIENCE: Duration = Duration::from_secs(6 * 3600);
 
 /// What else it means if a node closes without an answer.
-const OR_TLS: &str = "or wants TLS (--tls-ca) or a valid certificate (--tls-cert)";
+const OR_TLS: &str = "or requires TLS (--tls-ca) or a valid certificate (--tls-cert)";
 
 /// A connection whose answers are read by lines.
 pub(super) type Wire = BufReader<Box<dyn Stream>>;
@@ -104,12 +104,12 @@ impl<'a> Port<'a> {
                 }
             }
             ErrorKind::PermissionDenied => {
-                "wants a valid login: give a file with USER:PASSWORD as --login-file".into()
+                "requires a valid login: give a file with USER:PASSWORD as --login-file".into()
             }
             ErrorKind::Unsupported => {
-                "speaks only Redis' protocol: use the node's --port, or --admin".into()
+                "speaks only the Redis protocol: use the node's --port, or --admin".into()
             }
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => "did not answer in time".into(),
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => "did not reply in time".into(),
             _ => format!("cannot be queried: {}", printable(&error.to_string())),
         };
         CliError(complaint(flag, address, &reason))

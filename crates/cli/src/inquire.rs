@@ -222,7 +222,8 @@ impl Cluster {
 
     /// The ring on which the members have their points.
     fn ring(&self) -> Result<Ring, CliError> {
-        let trouble = |what: String| CliError(format!("the node's members form no ring: {what}"));
+        let trouble =
+            |what: String| CliError(format!("the node's membership is not a valid ring: {what}"));
         let number = |text: &str| text.parse::<u32>().unwrap_or(0);
         let hash = RingHash::NAMES.iter().find(|(name, _)| *name == self.figure("ring_hash"));
         let parameters = RingParameters {

@@ -136,7 +136,7 @@ fn find(path: &Path) -> Result<Vec<Generation>, String> {
     }
     if found.is_empty() {
         return Err(format!(
-            "there is no snapshot in {}: name what a node has as --snapshot-dir",
+            "there is no snapshot in {}: give a node's --snapshot-dir",
             path.display()
         ));
     }

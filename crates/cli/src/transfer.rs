@@ -33,7 +33,7 @@ const BATCH_MAX: usize = 100;
 const TELL_EVERY: Duration = Duration::from_secs(2);
 
 /// Why some hashes are left out: without their TTLs the fields would be served for too long.
-const EXPIRING_FIELDS: &str = "fields of hashes cannot expire";
+const EXPIRING_FIELDS: &str = "hash field expiry is not supported";
 
 /// Where items come from.
 #[derive(Args, Debug)]
@@ -241,12 +241,12 @@ fn database(number: u64) -> Result<Database, Fate> {
 /// The sentence about a server that cannot be read.
 fn unreadable(port: Port<'_>, error: &io::Error) -> String {
     let why = match error.kind() {
-        ErrorKind::PermissionDenied => "it wants a valid login as --peer-login-file".into(),
+        ErrorKind::PermissionDenied => "it requires a valid login: give --peer-login-file".into(),
         ErrorKind::InvalidData => {
-            "it speaks another protocol; --peer is for Redis', --memcached for memcached's".into()
+            "it speaks another protocol; use --peer for Redis and --memcached for memcached".into()
         }
         ErrorKind::UnexpectedEof => "it has closed the connection".into(),
-        ErrorKind::WouldBlock => "it did not answer in time".into(),
+        ErrorKind::WouldBlock => "it did not reply in time".into(),
         _ => printable(&error.to_string()),
     };
     format!("cannot read the items of {port}: {why}")

@@ -564,7 +564,7 @@ impl Governor {
                 ConsensusEffect::Send { to, message } => send_consensus(to, message, effects),
                 ConsensusEffect::Decided(roster) => self.decided(roster, now, effects),
                 ConsensusEffect::HistorySuperseded(_) => {
-                    let why = "another history of this cluster is longer: joining it without data";
+                    let why = "joining a longer, diverged history of this cluster without data";
                     return self.restart_empty(why, now, effects);
                 }
             }
@@ -589,7 +589,9 @@ impl Governor {
                 self.view = Some(view.clone());
                 effects.push(GovernorEffect::Notice(GovernorNotice::ViewChanged(view)));
             }
-            Err(error) => log(effects, true, 0, format!("a roster has no valid ring: {error}")),
+            Err(error) => {
+                log(effects, true, 0, format!("the membership has no valid ring: {error}"))
+            }
         }
         self.update_gone(now);
         self.round_at = now;

@@ -132,7 +132,7 @@ impl HandshakeRefusal {
             HandshakeRefusal::Cluster => membership::GossipRefusal::Cluster.sentence(),
             HandshakeRefusal::Parameters => membership::GossipRefusal::Parameters.sentence(),
             HandshakeRefusal::Key => membership::GossipRefusal::Key.sentence(),
-            HandshakeRefusal::Replay => "its proof was replayed",
+            HandshakeRefusal::Replay => "its handshake was replayed",
             HandshakeRefusal::NotListed => membership::GossipRefusal::NotListed.sentence(),
             HandshakeRefusal::Version => membership::GossipRefusal::Version.sentence(),
             HandshakeRefusal::Node => "it is not the node that was dialled",

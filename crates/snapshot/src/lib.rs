@@ -59,16 +59,16 @@ pub enum SnapshotFault {
 impl fmt::Display for SnapshotFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Foreign => write!(f, "is no file of a Ringlane snapshot"),
+            Self::Foreign => write!(f, "is not a Ringlane snapshot file"),
             Self::OtherVersion(version) => {
                 write!(f, "has format {version}, and this release reads format {FORMAT_VERSION}")
             }
             Self::Misplaced => write!(f, "is not the file that the manifest describes"),
-            Self::Truncated => write!(f, "is cut short"),
+            Self::Truncated => write!(f, "is truncated"),
             Self::Damaged(at) => {
-                write!(f, "is damaged: the checksum of what begins at byte {at} is wrong")
+                write!(f, "is damaged: checksum mismatch in the data that starts at byte {at}")
             }
-            Self::Malformed => write!(f, "holds something that no node writes"),
+            Self::Malformed => write!(f, "contains invalid data"),
             Self::Unreadable(why) => write!(f, "cannot be read ({why})"),
         }
     }

@@ -113,16 +113,18 @@ pub enum MemoryRefusal {
 impl fmt::Display for MemoryRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unfinished => write!(f, "holds nothing that a node has served"),
+            Self::Unfinished => write!(f, "was left by a process that never finished starting"),
             Self::Damaged => write!(f, "is damaged"),
             Self::OtherFormat(it) => write!(f, "has format {it}, which this release cannot read"),
-            Self::OtherNode => write!(f, "is that of another node"),
-            Self::Overtaken => write!(f, "is stale, since another process has served without it"),
+            Self::OtherNode => write!(f, "belongs to another node"),
+            Self::Overtaken => {
+                write!(f, "is stale because another process has since served requests without it")
+            }
             Self::TooOld(age) => {
                 write!(f, "is {} s old, more than --memory-max-age", age.as_secs())
             }
             Self::OtherTerms => write!(f, "was laid out for other settings or another release"),
-            Self::NotLevelWithLog => write!(f, "may differ from the log"),
+            Self::NotLevelWithLog => write!(f, "may be out of sync with the write-ahead log"),
         }
     }
 }

@@ -67,7 +67,8 @@ impl JournalDirectory {
         let lock = lock(path, "log-lock").map_err(|error| match error {
             TryLockError::Error(error) => unusable(path, &error),
             TryLockError::WouldBlock => format!(
-                "another process keeps its log in {}: wait until it has ended, or give this one another --log-dir",
+                "another process keeps its write-ahead log in {}: wait until it exits, or give \
+                 this one another --log-dir",
                 path.display()
             ),
         })?;
@@ -182,7 +183,8 @@ fn forget_cached(file: &File) {
 
 fn unusable(path: &Path, error: &io::Error) -> String {
     format!(
-        "cannot keep the log in {} ({error}): give --log-dir a directory with room that this user can write to",
+        "cannot keep the write-ahead log in {} ({error}): give --log-dir a directory with free \
+         space that this user can write to",
         path.display()
     )
 }

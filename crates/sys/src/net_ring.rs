@@ -182,7 +182,7 @@ impl NetRing {
         self.stale += 1;
         // Few log lines, however many there are.
         if self.stale.is_power_of_two() {
-            log::error!(kind = "fault"; "{} completions named no operation under way", self.stale);
+            log::error!(kind = "fault"; "{} io_uring completions matched no operation in flight", self.stale);
         }
     }
 

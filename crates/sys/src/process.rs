@@ -22,7 +22,7 @@ pub fn cpu_times() -> (Duration, Duration) {
 pub fn forbid_core_dumps() {
     use rustix::process::{Resource, Rlimit, setrlimit};
     if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
-        log::warn!(kind = "start"; "cannot forbid core dumps, which would hold secrets: {error}");
+        log::warn!(kind = "start"; "cannot disable core dumps, which would hold secrets: {error}");
     }
 }
 

@@ -36,7 +36,8 @@ impl SnapshotBuilder {
         if has_log(path) {
             let path = path.display();
             return Err(format!(
-                "{path} has a log of writes, which belongs to other items: remove its files log-*, or name another directory"
+                "{path} has a write-ahead log that belongs to other data: remove its log-* files, \
+                 or name another directory"
             ));
         }
         let unfinished = directory.begin().map_err(|error| unwritable(path, &error))?;

@@ -149,7 +149,8 @@ impl SnapshotDirectory {
         let lock = lock(path, "lock").map_err(|error| match error {
             TryLockError::Error(error) => unusable(error),
             TryLockError::WouldBlock => format!(
-                "another process keeps its snapshots in {shown}: wait until it has ended, or give this one another --snapshot-dir"
+                "another process keeps its snapshots in {shown}: wait until it exits, or give \
+                 this one another --snapshot-dir"
             ),
         })?;
         let directory = Self { path: path.to_owned(), _lock: lock };

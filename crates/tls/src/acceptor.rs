@@ -97,7 +97,9 @@ fn verifier(auth: Option<&ClientAuth>) -> Result<Arc<dyn ClientCertVerifier>, St
     if !auth.is_required {
         verifier = verifier.allow_unauthenticated();
     }
-    verifier.build().map_err(|error| format!("--tls-crl is unusable ({error}): give v2 lists"))
+    verifier.build().map_err(|error| {
+        format!("--tls-crl is unusable ({error}): give version 2 certificate revocation lists")
+    })
 }
 
 fn ticketer(

@@ -26,9 +26,10 @@ pub fn certified_key(files: &CertificateFiles) -> Result<CertifiedKey, String> {
     let key = PrivateKeyDer::from_pem_slice(&pem)
         .map_err(|_| about_key("holds no private key: give a PEM file without a passphrase"))?;
     CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            about_key(&format!("is not the key of {}: give that one", files.chain.display()))
-        }
+        rustls::Error::InconsistentKeys(_) => about_key(&format!(
+            "is not the key of {}: give the matching private key",
+            files.chain.display()
+        )),
         rustls::Error::InvalidCertificate(_) => malformed(&files.chain),
         _ => about_key("is not supported: use P-256, P-384, Ed25519, or RSA of 2048 bits or more"),
     })
@@ -69,6 +70,6 @@ fn sections<T: PemObject>(flag: &str, path: &Path, what: &str) -> Result<Vec<T>,
     let pem = pem.map_err(|why| complaint(flag, path, &why))?;
     match T::pem_slice_iter(&pem).collect::<Result<Vec<T>, _>>() {
         Ok(sections) if !sections.is_empty() && pem.len() <= FILE_BYTES_MAX => Ok(sections),
-        _ => Err(complaint(flag, path, &format!("holds no whole {what}: give a PEM file"))),
+        _ => Err(complaint(flag, path, &format!("holds no complete {what}: give a PEM file"))),
     }
 }

@@ -26,9 +26,9 @@ pub(crate) enum Protocol {
     Meta,
     /// Ringlane's compact binary protocol.
     Binary,
-    /// Redis' protocol, version 2.
+    /// The Redis protocol, RESP2.
     Redis,
-    /// Redis' protocol, version 3.
+    /// The Redis protocol, RESP3.
     Redis3,
 }
 

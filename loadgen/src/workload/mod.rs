@@ -131,12 +131,12 @@ pub(crate) struct Wanted {
 /// How strictly answers are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Verify {
-    /// Values must be the key's, and not older than the last write that was acknowledged before the
+    /// A value must belong to its key and be no older than the last write acknowledged before the
     /// request. No one else may write the keys.
     Full,
-    /// Values must be the key's.
+    /// A value must belong to its key.
     Content,
-    /// Only the syntax of answers is checked.
+    /// Only the syntax of replies is checked.
     Off,
 }
 

@@ -220,8 +220,8 @@ impl CoreCluster {
     pub(crate) fn log_breaker_change(&self, change: BreakerChange) {
         let (core, of) = (self.core, change.node);
         let (level, what) = match change.opened {
-            true => (Level::Warn, "pauses requests to unresponsive"),
-            false => (Level::Info, "resumes requests to"),
+            true => (Level::Warn, "opened the circuit breaker and pauses requests to unresponsive"),
+            false => (Level::Info, "closed the circuit breaker and resumes requests to"),
         };
         let line = format_args!("core {core} {what} node {:016x}", of.0);
         self.node.log(level, LogKind::Breaker, of, line);

@@ -42,7 +42,7 @@ impl fmt::Display for EstablishError {
             EstablishError::Connection(error) => write!(f, "{error}"),
             EstablishError::TimedOut => write!(f, "no handshake within {HANDSHAKE_TIMEOUT:?}"),
             EstablishError::Handshake(HandshakeError::Malformed) => {
-                write!(f, "it does not act like a node")
+                write!(f, "the peer does not speak the cluster protocol")
             }
             EstablishError::Handshake(HandshakeError::Refused(reason)) => {
                 write!(f, "refused it: {}", reason.sentence())

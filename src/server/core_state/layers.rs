@@ -105,7 +105,7 @@ impl CoreState {
     fn on_refused(&mut self, index: u32, why: &str) {
         self.counters.tls_handshake_errors += 1;
         let source = self.client_address(index).ok().flatten();
-        let whom = source.map_or("a client that has left".to_owned(), |source| source.to_string());
+        let whom = source.map_or("a disconnected client".to_owned(), |source| source.to_string());
         let line = format_args!("a TLS handshake with {whom} failed: {why}");
         let client = source.as_ref().map(|source| ("client", source as &dyn std::fmt::Display));
         self.node.log_fields(Level::Warn, (LogKind::Handshake, source), client.as_slice(), line);

@@ -142,7 +142,7 @@ impl CoreState {
                 Level::Warn,
                 LogKind::Subscriber,
                 index,
-                format_args!("closed a subscriber that read its messages too slowly"),
+                format_args!("disconnected a subscriber that read its messages too slowly"),
             );
         }
         let more = self.engine.pubsub.maintain();

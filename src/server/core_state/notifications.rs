@@ -147,8 +147,10 @@ impl CoreState {
                 if has_events {
                     pubsub.end_listeners();
                     let kind = LogKind::Subscriber;
-                    let line =
-                        format_args!("closed those who listen to changes, as some were lost");
+                    let line = format_args!(
+                        "disconnected the subscribers to keyspace notifications because some \
+                         notifications were lost"
+                    );
                     node.log(Level::Warn, kind, "changes", line);
                 }
             }

@@ -104,8 +104,8 @@ impl CoreState {
         let Watches { unlogged, logged, .. } = &mut self.watches;
         if *unlogged > 0 && self.now.since(*logged) >= LOGGED_EVERY {
             log::warn!(kind = "stalled", count = *unlogged;
-                "out of connection memory, or half of --memory waits to be read: closed {unlogged} stalled \
-                 connections (see --connection-memory)"
+                "out of connection memory, or unread replies hold half of --memory: closed \
+                 {unlogged} stalled connections (see --connection-memory)"
             );
             (*unlogged, *logged) = (0, self.now);
         }

@@ -54,7 +54,7 @@ impl Keeper {
                     "{refusal}: remove that snapshot, or start without --snapshot-strict"
                 ));
             }
-            log::warn!(kind = "snapshot"; "{refusal}: nothing of that snapshot is served");
+            log::warn!(kind = "snapshot"; "{refusal}: skipping that snapshot");
             self.order_all(node, || Order::Forget);
             node.recovered.note_partial();
         }
@@ -62,7 +62,7 @@ impl Keeper {
         log::log!(
             level,
             "starting {}: {} has no snapshot to load",
-            if node.journal.is_some() { "from the log" } else { "empty" },
+            if node.journal.is_some() { "from the write-ahead log" } else { "empty" },
             self.config.directory.display()
         );
         Ok(None)

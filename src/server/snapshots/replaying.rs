@@ -44,11 +44,13 @@ impl Keeper {
         if let Some(fault) = recovery.fault {
             if self.config.is_strict || matches!(fault, JournalFault::OtherFormat { .. }) {
                 return Err(format!(
-                    "the log in {path} {fault}: remove its files to start from the snapshot alone"
+                    "the write-ahead log in {path} {fault}: remove its files to start from the \
+                     snapshot alone"
                 ));
             }
             log::warn!(kind = "log";
-                "the log in {path} {fault}: neither the snapshot nor what was logged before that is served"
+                "the write-ahead log in {path} {fault}: discarding the snapshot and the changes \
+                 logged before that point"
             );
             self.order_all(node, || Order::Forget);
             (shared(node).state().status.loaded, loaded) = Default::default();
@@ -62,8 +64,8 @@ impl Keeper {
         if self.config.is_strict && tally.left_out > 0 {
             let count = tally.left_out;
             return Err(format!(
-                "{count} changes in {path} exceed --memory, --max-item-size or --databases: raise that, \
-                 or start without --snapshot-strict"
+                "{count} changes in {path} exceed --memory, --max-item-size or --databases: raise \
+                 that limit, or start without --snapshot-strict"
             ));
         }
         let left_out = tally.left_out + tally.evicted;
@@ -212,7 +214,7 @@ impl Keeper {
         let kept = directory::generations(&self.config.directory).unwrap_or_default();
         let ids: Vec<_> = kept.iter().filter_map(|it| Some(it.manifest().ok()?.id)).collect();
         if let Err(error) = journal.prune(&ids, newest.total(|file| file.bytes)) {
-            log::warn!(kind = "log"; "cannot remove old segments of the log: {error}");
+            log::warn!(kind = "log"; "cannot remove old segments of the write-ahead log: {error}");
         }
     }
 }
@@ -233,8 +235,8 @@ fn check_pinned(node: &Node, layout: &JournalLayout) -> Result<(), String> {
     swapped.map_or(Ok(()), |database| {
         let number = database.number();
         Err(format!(
-            "database {number} cannot be pinned, since the log has swapped it: start and stop \
-             the node once without --pinned-databases"
+            "database {number} cannot be pinned, because the write-ahead log has a SWAPDB of it: \
+             start and stop the node once without --pinned-databases"
         ))
     })
 }

@@ -119,13 +119,13 @@ impl WarmMemory {
         match self.used {
             None => {}
             Some(_) if !self.is_inherited() => {
-                log::warn!(kind = "memory"; "nothing is taken from {name}")
+                log::warn!(kind = "memory"; "warm restart: no items were recovered from {name}")
             }
             Some(MemoryUse::InPlace) => {
-                log::info!(kind = "memory"; "took over {records} items of {kept_cores} of {cores} cores in {seconds:.3} s from {name}")
+                log::info!(kind = "memory"; "warm restart: took over {records} items from {kept_cores} of {cores} shards in {seconds:.3} s from {name}")
             }
             Some(MemoryUse::Reinserted) => {
-                log::info!(kind = "memory"; "stored {records} items anew in {seconds:.3} s from {name}, which had another layout; {left_out} did not fit")
+                log::info!(kind = "memory"; "warm restart: converted {records} items in {seconds:.3} s from {name}, which had a different layout; {left_out} did not fit")
             }
         }
     }

@@ -120,7 +120,8 @@ fn lock(path: &Path) -> Result<File, String> {
     let facts = directory.metadata().map_err(unusable)?;
     if facts.uid() != rustix::process::geteuid().as_raw() || facts.mode() & 0o022 != 0 {
         return Err(format!(
-            "others could put items into {shown}: give --memory-dir a directory that belongs to this user and that only it can write to"
+            "other users could put items into {shown}: give --memory-dir a directory that belongs \
+             to this user and that only it can write to"
         ));
     }
     let begun = Instant::now();

@@ -27,7 +27,7 @@ pub(super) fn write(config: &Config, mark: RunMark, has_saved_all: bool) {
     for file in files(config) {
         let opened = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(&file);
         if let Err(error) = opened.and_then(|mut it| it.write_all(&bytes)) {
-            log::warn!(kind = "start"; "cannot write to {} ({error}): remove any memory that an earlier process has kept", file.display());
+            log::warn!(kind = "start"; "cannot write to {} ({error}): remove any warm-restart memory left by an earlier process", file.display());
         }
     }
 }

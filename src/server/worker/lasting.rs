@@ -7,7 +7,7 @@ impl Worker {
     pub(super) fn follow_memory(&mut self) {
         self.core.engine.keep_provenance();
         if self.core.engine.shard.take_verified() {
-            log::info!(kind = "memory"; "core {} has verified the memory that it took over", self.doorbell);
+            log::info!(kind = "memory"; "core {} has verified its warm-restart memory", self.doorbell);
         }
     }
 }

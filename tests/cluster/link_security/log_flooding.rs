@@ -91,7 +91,7 @@ fn accepting_pauses_while_no_descriptor_is_left_and_goes_on_when_one_is() {
     let said = node.log().len() - said;
     assert!(said < SAID_BYTES_MAX, "{said} bytes in two seconds");
     assert!(used < Duration::from_secs(1), "{used:?} of processor time for doing nothing");
-    assert!(node.log().contains("accepting connections pauses"), "{}", node.log());
+    assert!(node.log().contains("pausing before accepting more connections"), "{}", node.log());
     assert_eq!(patient.ask("get a"), "END", "who was there before does not suffer");
     for stream in waiting {
         assert_eq!(Client::new(stream).ask("get a"), "END", "who waited is served");

@@ -10,13 +10,13 @@ const PANELS: &[Panel] = &[
     (
         "Calls",
         "ops",
-        "Calls per second; each key of a get of memcached is one.",
+        "Calls per second; each key of a memcached get counts as one call.",
         &[("{{protocol}}", "sum by (protocol) (rate(ringlane_command_calls_total~))")],
     ),
     (
         "Latency",
         "s",
-        "From the arrival of a call to the hand-over of its answer to the kernel.",
+        "Time from the arrival of a request until its reply is passed to the kernel.",
         &[
             (
                 "p50",
@@ -53,13 +53,13 @@ const PANELS: &[Panel] = &[
     (
         "Slow calls",
         "ops",
-        "Calls beyond the threshold of the slow log: see /slowlog of the node.",
+        "Calls that reached the slow log threshold: see the node's /slowlog.",
         &[("{{instance}}", "rate(ringlane_slow_calls_total~)")],
     ),
     (
         "Errors",
         "ops",
-        "Errors that clients were answered.",
+        "Error replies sent to clients.",
         &[("{{code}}", "sum by (code) (rate(ringlane_errors_total~))")],
     ),
     (
@@ -71,16 +71,11 @@ const PANELS: &[Panel] = &[
             "(ringlane_chunk_bytes@ + ringlane_index_bytes@) / ringlane_memory_bytes_max@",
         )],
     ),
-    (
-        "Items",
-        "short",
-        "Live items, copies for other nodes included.",
-        &[("{{instance}}", "ringlane_items@")],
-    ),
+    ("Items", "short", "Live items, including replicas.", &[("{{instance}}", "ringlane_items@")]),
     (
         "Evictions and expirations",
         "ops",
-        "Items removed for room, and after their deadline.",
+        "Items evicted to free memory, and items that expired.",
         &[
             ("evicted", "sum(rate(ringlane_evictions_total~))"),
             ("expired", "sum(rate(ringlane_reclaimed_total~))"),
@@ -89,17 +84,17 @@ const PANELS: &[Panel] = &[
     (
         "Busiest core",
         "percentunit",
-        "Share of its time that the busiest core of each node works.",
+        "Utilization of the busiest core of each node.",
         &[("{{instance}}", "max by (instance) (rate(ringlane_core_busy_seconds_total~))")],
     ),
     (
         "Connections",
         "short",
-        "Open connections of clients.",
+        "Open client connections.",
         &[("{{instance}}", "ringlane_connections@")],
     ),
     (
-        "Traffic of clients",
+        "Client traffic",
         "Bps",
         "Bytes from and to clients.",
         &[
@@ -110,19 +105,19 @@ const PANELS: &[Panel] = &[
     (
         "Members",
         "short",
-        "Members of the cluster by their state: the most that any node counts.",
+        "Cluster members by state: the highest count that any node reports.",
         &[("{{state}}", "max by (state) (ringlane_cluster_members@)")],
     ),
     (
         "Replication lag",
         "s",
-        "Age of the oldest write that a node keeps for an absent replica.",
+        "Age of the oldest hint that a node holds for an unavailable replica.",
         &[("{{instance}}", "ringlane_cluster_replication_lag_seconds@")],
     ),
     (
-        "Failed requests of the cluster",
+        "Failed cluster requests",
         "ops",
-        "Too few replicas answered, the outcome is unknown, or the node was busy.",
+        "Too few replicas replied, the outcome is unknown, or the node was busy.",
         &[
             ("no quorum", "sum(rate(ringlane_cluster_quorum_failures_total~))"),
             ("uncertain", "sum(rate(ringlane_cluster_uncertain_total~))"),

@@ -126,7 +126,7 @@ fn the_doctor_finds_nothing_until_stores_are_refused() {
     let mut store = |i| text.ask(&format!("set k{i} 0 0 {}\r\n{value}", value.len()));
     assert!((0..100).any(|i| store(i) != "STORED"));
     assert!(doctor().contains("1 so far. Raise --memory, give keys a TTL"), "{}", doctor());
-    assert!(json(&node, "/memory")["advice"].to_string().contains("Stores were refused"));
+    assert!(json(&node, "/memory")["advice"].to_string().contains("Writes were refused"));
 }
 
 #[test]

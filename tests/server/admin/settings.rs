@@ -136,16 +136,19 @@ fn sighup_applies_what_has_changed_in_the_file() {
         server.connect().stats_of("settings")
     };
     assert_eq!(server.connect().ask("cache_memlimit 32"), "OK");
-    let now = reload("memory = 64\ndefault-ttl = 9\neviction = \"oldest\"", "stay as they were");
+    let now = reload(
+        "memory = 64\ndefault-ttl = 9\neviction = \"oldest\"",
+        "keeping the previous settings",
+    );
     assert_eq!((&*now["default_ttl"], &*now["idle_timeout"]), ("0", "500"));
     let now = reload(
         "memory = 64\ndefault-ttl = 9\nbusy-poll = 1\ndatabases = 2",
-        "only a restart applies: databases",
+        "requires a restart: databases",
     );
     assert_eq!((&*now["default_ttl"], &*now["idle_timeout"]), ("9", "0"));
     assert_eq!(now["busy_poll_us"], "7", "flags win");
     assert_eq!(now["maxbytes"], (32 << 20).to_string(), "the file says nothing new of it");
-    reload("memory = 64\ndefault-ttl = 9\nbacklog = 5", "only a restart applies: backlog\n");
+    reload("memory = 64\ndefault-ttl = 9\nbacklog = 5", "requires a restart: backlog\n");
     assert_eq!(redis(&mut server.connect(), "CONFIG SET loglevel warning"), "+OK");
     for line in [
         "cache_memlimit has changed memory from 64MiB to 32MiB",

@@ -88,7 +88,7 @@ fn read(client: &mut Client, number: usize) -> Content {
 fn dropped(home: &Home, server: &Server) -> usize {
     home.await_line(server, "ready on");
     assert!(!home.log().contains("damaged"), "{}", home.log());
-    home.log().matches("caught within a change").count()
+    home.log().matches("in the middle of a write").count()
 }
 
 /// Waits until each core that has kept its memory trusts it.

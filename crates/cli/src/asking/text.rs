@@ -67,7 +67,7 @@ fn refusal(line: &str) -> io::Error {
         Some(("-ERR" | "-NOAUTH", _)) => ErrorKind::Unsupported.into(),
         // Redis has a WATCH, too.
         _ if line == "+OK" => ErrorKind::Unsupported.into(),
-        _ if line == "ERROR" => io::Error::other("it does not know what it was asked for"),
+        _ if line == "ERROR" => io::Error::other("it does not support the request"),
         _ => ErrorKind::InvalidData.into(),
     }
 }

@@ -109,7 +109,7 @@ fn table(parts: &[Part]) -> String {
         parts.iter().map(|part| Some((items_share(part, parts)?, part.copies))).collect();
     if let Some(items) = items {
         let items = deviation(items.into_iter());
-        let _ = writeln!(text, "items deviate from the copies to be held by {items:.1} %");
+        let _ = writeln!(text, "items deviate from the expected replica shares by {items:.1} %");
     }
     text
 }
@@ -157,10 +157,10 @@ mod tests {
         let known = spread(3, &[100, 100, 400]);
         assert_eq!(items_share(&known[2], &known), Some(400.0 / 600.0));
         // Half, half and twice of what it should be.
-        assert!(table(&known).contains("to be held by 70.7 %\n"), "{}", table(&known));
+        assert!(table(&known).contains("replica shares by 70.7 %\n"), "{}", table(&known));
         assert!(json(&known).contains("\"copies\":0.3333,\"items\":400,\"bytes\":0}]\n"));
         let unknown = table(&spread(3, &[100, 100]));
-        assert!(unknown.contains(" unknown ") && !unknown.contains("to be held"), "{unknown}");
+        assert!(unknown.contains(" unknown ") && !unknown.contains("replica shares"), "{unknown}");
         assert!(!table(&spread(3, &[0, 0, 0])).contains("NaN"));
     }
 

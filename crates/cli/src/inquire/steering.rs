@@ -82,8 +82,9 @@ pub(super) fn proof(request: &SteeringRequest, key: &AuthKey, asked: &str) -> St
 
 pub(super) fn forget(order: &NodeOrder) -> Result<String, CliError> {
     let node = &order.node;
-    order
-        .confirm(&format!("Forget {node}? Others take its place, and what only it has is lost."))?;
+    order.confirm(&format!(
+        "Forget {node}? Other nodes take over its keys, and items with no other replica are lost."
+    ))?;
     order.give(SteeringCommand::Forget)
 }
 
@@ -98,7 +99,9 @@ pub(super) fn reweight(order: &NodeOrder, weight: u32) -> Result<String, CliErro
 /// Has the node drained and follows it until it has handed everything over.
 pub(super) fn drain(order: &NodeOrder) -> Result<String, CliError> {
     let node = &order.node;
-    order.confirm(&format!("Drain {node}? Its process ends when others have its items."))?;
+    order.confirm(&format!(
+        "Drain {node}? Its process exits once other nodes have copied its items."
+    ))?;
     let begun = Cluster::ask(order.port())?;
     let items = order.port().stats("general")?;
     let items = items.iter().find(|(name, _)| name == "curr_items");
@@ -107,7 +110,8 @@ pub(super) fn drain(order: &NodeOrder) -> Result<String, CliError> {
     let is_terminal = io::stderr().is_terminal();
     loop {
         let Ok(now) = Cluster::ask(order.port()) else {
-            let text = format!("{node} ended before others had everything: its log says why");
+            let text =
+                format!("{node} exited before other nodes had copied all its items: see its log");
             return Err(CliError(text));
         };
         let progress = progress(&begun, &now);
@@ -154,7 +158,7 @@ fn progress(begun: &Cluster, now: &Cluster) -> String {
     let is_on_roster = now.members.get(own).is_some_and(|me| me["roster"] != "none");
     let complete = if is_on_roster { 0 } else { complete };
     format!(
-        "{complete} of {count} nodes have all they need, {} items and {:.1} MiB copied from here",
+        "{complete} of {count} nodes are in sync, {} items and {:.1} MiB copied from here",
         copied("handed_records"),
         copied("handed_bytes") as f64 / f64::from(1 << 20)
     )

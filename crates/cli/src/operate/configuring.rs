@@ -49,7 +49,7 @@ fn get(asker: &mut Asker<'_>, names: &[String]) -> Result<Table, CliError> {
         false => (OF_REDIS, of_redis(asker)?),
     };
     if let Some(unknown) = names.iter().find(|name| !rows.iter().any(|row| is_named(row, name))) {
-        let hint = if asker.is_admin() { "" } else { ", and with --admin there are more" };
+        let hint = if asker.is_admin() { "" } else { ", and --admin shows more settings" };
         let reason = format!("is not known at this port: `ringlane config get` lists all{hint}");
         return Err(CliError(complaint("the setting", unknown, &reason)));
     }

@@ -164,7 +164,7 @@ fn standard_input() -> Result<Vec<u8>, CliError> {
     let mut value = Vec::new();
     match io::stdin().take(VALUE_BYTES_MAX + 1).read_to_end(&mut value) {
         Ok(bytes) if bytes as u64 <= VALUE_BYTES_MAX => Ok(value),
-        Ok(_) => Err(CliError("the value is longer than 1GiB, which no node takes".into())),
+        Ok(_) => Err(CliError("the value is longer than 1GiB, which no node accepts".into())),
         Err(error) => Err(CliError(format!("cannot read the value from standard input: {error}"))),
     }
 }
@@ -221,7 +221,7 @@ fn scan(
     cursor: &str,
     pattern: &[u8],
 ) -> Result<(String, Vec<String>), CliError> {
-    let strange = || CliError("the answer to SCAN has no cursor".into());
+    let strange = || CliError("the reply to SCAN has no cursor".into());
     if asker.is_admin() {
         let (cursor, pattern) = (parameter(cursor.as_bytes()), parameter(pattern));
         let target = format!("/keys?db={}&cursor={cursor}&match={pattern}", asker.database);

@@ -54,7 +54,7 @@ fn list(wire: &mut Wire) -> io::Result<Vec<Vec<u8>>> {
             None if line.starts_with('-') => return Err(ErrorKind::InvalidData.into()),
             None => {
                 return Err(io::Error::other(format!(
-                    "it answers lru_crawler metadump with {line}"
+                    "it replied to lru_crawler metadump with {line}"
                 )));
             }
         }
@@ -93,7 +93,7 @@ fn item(wire: &mut Wire, key: &[u8], now: Instant) -> io::Result<Result<Item, Fa
     read_line(wire)?;
     if words.iter().any(|word| matches!(*word, "X" | "W" | "Z")) {
         return Ok(Err(Fate::LeftOut(
-            "it is stale, or stands in for a value that is being computed".into(),
+            "it is stale, or a placeholder for a value that is being computed".into(),
         )));
     }
     Ok(Ok(Item {

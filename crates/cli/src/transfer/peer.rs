@@ -209,7 +209,7 @@ impl Peer {
         mut strings: Vec<Vec<u8>>,
         (ttl, now): (&RedisAnswer, Instant),
     ) -> Result<Item, Fate> {
-        let senseless = || Fate::LeftOut("the answer makes no sense".into());
+        let senseless = || Fate::LeftOut("the reply is malformed".into());
         let deadline = match *ttl {
             RedisAnswer::Number(-1) => Deadline::NEVER,
             RedisAnswer::Number(millis @ 1..) => Deadline::from_ttl_millis(millis as u64, now),

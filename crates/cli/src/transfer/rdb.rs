@@ -49,7 +49,7 @@ impl Filter for &Types {
             .update(|is_lost| is_lost || self.is_valkey && encoding >= HASH_METADATA_PRE_GA);
         let why = match encoding {
             HASH_METADATA_PRE_GA..=HASH_LIST_PACK_EX => EXPIRING_FIELDS,
-            MODULE | MODULE_2 => "there are no modules",
+            MODULE | MODULE_2 => "modules are not supported",
             _ if matches!(Type::from_encoding(encoding), Ok(Type::Stream)) => {
                 "the type stream is not transferred"
             }
@@ -80,7 +80,7 @@ pub(super) fn read(path: &Path, transfer: &mut Transfer<'_>) -> Result<(), Strin
             .status()
     });
     if !trial.map_err(|error| faulty(&error))?.success() {
-        return Err(faulty(&"it is damaged, or has a value for which memory is too small"));
+        return Err(faulty(&"it is damaged, or has a value that does not fit in memory"));
     }
     let types = Types { is_valkey: header == *VALKEY_9, ..Types::default() };
     let decoder = RdbDecoder::new(types.header(&header).chain(file), &types)
@@ -122,7 +122,7 @@ fn open_checked(path: &Path) -> io::Result<([u8; HEADER_BYTES], impl Read)> {
     if file.read_exact(&mut header).is_err()
         || !(header.starts_with(b"REDIS") || header == *VALKEY_9)
     {
-        return Err(io::Error::other("it is no RDB file of Redis, or of Valkey up to 9.1"));
+        return Err(io::Error::other("it is not an RDB file of Redis, or of Valkey up to 9.1"));
     }
     if header >= *REDIS_5 {
         let mut digest = CHECKSUM.digest();
@@ -137,9 +137,7 @@ fn open_checked(path: &Path) -> io::Result<([u8; HEADER_BYTES], impl Read)> {
         file.read_exact(&mut end)?;
         // Over the file and its checksum it comes out as zero. With `rdbchecksum no` zero follows the end marker.
         if digest.finalize() != 0 && end != [0xff, 0, 0, 0, 0, 0, 0, 0, 0] {
-            return Err(io::Error::other(
-                "it is damaged or cut short, since its checksum is wrong",
-            ));
+            return Err(io::Error::other("it is damaged or truncated: its checksum is wrong"));
         }
         file.seek(io::SeekFrom::Start(HEADER_BYTES as u64))?;
     }

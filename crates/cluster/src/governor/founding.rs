@@ -122,7 +122,7 @@ impl Governor {
         }
         assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
         let (member, random) = (self.own_entry(), self.seed.random());
-        log(effects, false, member.key.0, format!("founding a cluster as {}", member.id));
+        log(effects, false, member.key.0, format!("bootstrapping a cluster as {}", member.id));
         let Some(heritage) = self.heritage(now) else {
             return self.agree(ConsensusEvent::FoundCluster { member, random }, now, effects);
         };

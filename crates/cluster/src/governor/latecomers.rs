@@ -64,8 +64,8 @@ impl Governor {
         let brought = self.returning.brought.as_mut();
         let brought = brought.filter(|it| !is_ahead && it.provenance.lineage == lineage);
         if let Some(version) = brought.and_then(|it| it.take_doubt(gap)) {
-            let text = "flushing all that is as old as the data that was loaded: a node that has \
-                        returned no longer knows all deletions since";
+            let text = "flushing all items as old as the loaded data: a returning node lacks \
+                tombstones for some later deletions";
             log(effects, true, self.identity().key.0, text.into());
             self.flush(&Flushed::of(Databases::ALL, version), effects);
         }

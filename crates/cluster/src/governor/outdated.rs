@@ -57,7 +57,8 @@ impl Governor {
     ) -> Option<RosterChange> {
         let RosterMember { ref id, key, boot, .. } = *self.outdated_member()?;
         let text = format!(
-            "forgetting node {id}: --tombstone-memory is too little to tell it all deletions"
+            "forgetting node {id}: --tombstone-memory is too small to keep the deletions that it \
+             missed"
         );
         log(effects, true, key.0, text);
         Some(RosterChange::Remove { key, boot })
@@ -93,7 +94,7 @@ impl Governor {
         }
         let how =
             if is_redundant { "without data" } else { "with data that a dead member may need" };
-        let text = format!("the others have forgotten this node: joining them {how}");
+        let text = format!("the other members have forgotten this node: rejoining {how}");
         log(effects, true, self.identity().key.0, text);
         if is_redundant {
             self.drop_data(effects);

@@ -131,11 +131,12 @@ impl Governor {
         let Some(provenance) = unjudged else { return };
         let since = provenance.current_until.before(UNNOTICED_MAX);
         if provenance.lineage != lineage {
-            self.refuse_data("it is of another cluster", effects);
+            self.refuse_data("it belongs to another cluster", effects);
         } else if since < self.vouching.horizon {
             let age = now.since(provenance.current_until).as_secs();
-            let why =
-                format!("it is {age} s old, and the others no longer know all deletions since");
+            let why = format!(
+                "it is {age} s old, and the other nodes lack tombstones for some later deletions"
+            );
             self.refuse_data(&why, effects);
         } else {
             self.keep_data(since, effects);
@@ -150,7 +151,7 @@ impl Governor {
         let own = roster.member(self.identity().key).filter(|it| it.boot == self.identity().boot);
         match own.filter(|_| self.returning.is_unconfirmed()).map(|own| own.data) {
             Some(MemberData::Restored(since)) => self.keep_data(since, effects),
-            Some(_) => self.refuse_data("that of the other nodes has overtaken it", effects),
+            Some(_) => self.refuse_data("the data of the other nodes has superseded it", effects),
             None => {}
         }
     }
@@ -162,8 +163,8 @@ impl Governor {
         let is_foreign = (self.roster().zip(self.vouching.provenance.as_ref()))
             .is_some_and(|(roster, provenance)| roster.lineage != provenance.lineage);
         if since < self.vouching.horizon || is_foreign {
-            let why =
-                "dropping the data that was loaded: the others no longer know all deletions since";
+            let why = "discarding the loaded data: the other nodes lack tombstones for some later \
+                deletions";
             self.restart_empty(why, now, effects);
         }
     }
@@ -179,12 +180,14 @@ impl Governor {
         }
         let flushed = self.vouching.provenance.as_ref().expect("it has data").flushed;
         self.flush(&flushed, effects);
-        let text = "keeping the data that was loaded, to be compared with the others".into();
+        let text =
+            "keeping the loaded data: anti-entropy will bring it in sync with the other nodes"
+                .into();
         log(effects, false, self.identity().key.0, text);
     }
 
     fn refuse_data(&mut self, why: &str, effects: &mut Vec<GovernorEffect>) {
-        let text = format!("dropping the data that was loaded: {why}");
+        let text = format!("discarding the loaded data: {why}");
         log(effects, true, self.identity().key.0, text);
         self.drop_data(effects);
     }

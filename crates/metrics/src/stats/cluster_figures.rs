@@ -77,35 +77,38 @@ type Figure = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 /// All figures that add up over the cores, in the order of `stats cluster`.
 pub(super) const FIGURES: [Figure; 51] = [
     ("operations", Kind::Gauge, "Operations in flight.", |core| core.operations),
-    ("coordinated", Kind::Counter, "Requests of own clients that needed other nodes.", |core| {
-        core.counters.coordinated
-    }),
+    (
+        "coordinated",
+        Kind::Counter,
+        "Requests from this node's clients that needed other nodes.",
+        |core| core.counters.coordinated,
+    ),
     ("forwarded", Kind::Counter, "Requests forwarded to another node.", |core| {
         core.counters.forwarded
     }),
     (
         "hedged",
         Kind::Counter,
-        "Reads for which another node was asked, too, because an answer was late.",
+        "Hedged reads, also sent to another node because a reply was late.",
         |core| core.counters.hedged,
     ),
     ("leases", Kind::Counter, "Read leases of hot keys obtained or renewed.", |core| {
         core.counters.leases
     }),
-    ("leased_reads", Kind::Counter, "Reads answered under a lease.", |core| {
+    ("leased_reads", Kind::Counter, "Reads served under a lease.", |core| {
         core.counters.leased_reads
     }),
     (
         "leases_revoked",
         Kind::Counter,
-        "Times that a write had to end the leases of its key.",
+        "Times that a write revoked the leases on its key.",
         |core| core.counters.leases_revoked,
     ),
-    ("stale_reads", Kind::Counter, "Reads answered without a quorum.", |core| {
+    ("stale_reads", Kind::Counter, "Reads served without a quorum.", |core| {
         core.counters.stale_reads
     }),
-    ("tombstones", Kind::Gauge, "Deletions that are remembered.", |core| core.tombstones),
-    ("tombstones_dropped", Kind::Counter, "Deletions forgotten early, for lack of room.", |core| {
+    ("tombstones", Kind::Gauge, "Tombstones held for deleted keys.", |core| core.tombstones),
+    ("tombstones_dropped", Kind::Counter, "Tombstones dropped early for lack of memory.", |core| {
         core.tombstones_dropped
     }),
     ("transfers", Kind::Gauge, "Transfers of ranges to this node, by core and source.", |core| {
@@ -114,7 +117,7 @@ pub(super) const FIGURES: [Figure; 51] = [
     (
         "transfer_bytes_left",
         Kind::Gauge,
-        "Estimated bytes that those have still to bring.",
+        "Estimated bytes left in range transfers to this node.",
         |core| core.transfer_bytes_left,
     ),
     ("served", Kind::Counter, "Requests coordinated for other nodes.", |core| core.counters.served),
@@ -124,9 +127,12 @@ pub(super) const FIGURES: [Figure; 51] = [
     ("uncertain", Kind::Counter, "Writes whose outcome is not known.", |core| {
         core.counters.uncertain
     }),
-    ("busy", Kind::Counter, "Requests refused because too much waited for other nodes.", |core| {
-        core.counters.busy
-    }),
+    (
+        "busy",
+        Kind::Counter,
+        "Requests refused because the backlog for other nodes was too large.",
+        |core| core.counters.busy,
+    ),
     (
         "congested",
         Kind::Counter,
@@ -182,19 +188,20 @@ pub(super) const FIGURES: [Figure; 51] = [
     (
         "read_repairs",
         Kind::Counter,
-        "Replicas that answered a read with an old record and were sent the newest.",
+        "Read repairs: replicas that returned a stale record and were sent the newest.",
         |core| core.counters.read_repairs,
     ),
     (
         "compared_records",
         Kind::Counter,
-        "Records sent because a comparison found them newer here.",
+        "Records sent because anti-entropy found them newer on this node.",
         |core| core.counters.compared_records,
     ),
     (
         "transactions_sliced",
         Kind::Counter,
-        "Times that a transaction has held its tag for several turns, at its coordinator or at a replica.",
+        "Times that a transaction held its hash tag for several event-loop iterations, at its \
+         coordinator or at a replica.",
         |core| core.counters.sliced,
     ),
     (
@@ -206,53 +213,50 @@ pub(super) const FIGURES: [Figure; 51] = [
     (
         "caught_up_bytes",
         Kind::Counter,
-        "Bytes of these, and of commands on such collections that this node had missed.",
+        "Bytes received to catch up on large collections, whole or as missed commands.",
         |core| core.counters.caught_up_bytes,
     ),
     (
         "messages_published",
         Kind::Counter,
-        "Messages of channels sent to other nodes, once for each.",
+        "Pub/sub messages sent to other nodes, counted once per node.",
         |core| core.counters.messages_published,
     ),
     (
         "messages_dropped",
         Kind::Counter,
-        "Those that a node has missed because too much was queued for it.",
+        "Pub/sub messages dropped because the queue for a node was full.",
         |core| core.counters.messages_dropped,
     ),
-    ("malformed", Kind::Counter, "Malformed messages of other nodes.", |core| {
+    ("malformed", Kind::Counter, "Malformed messages from other nodes.", |core| {
         core.counters.malformed
     }),
     (
         "versions_refused",
         Kind::Counter,
-        "Versions of other nodes that were too far ahead of the clock.",
+        "Versions from other nodes that were too far ahead of this node's clock.",
         |core| core.counters.versions_refused,
     ),
-    ("hints", Kind::Gauge, "Writes kept for absent replicas.", |core| core.hints),
-    ("hint_bytes", Kind::Gauge, "Bytes of writes kept for absent replicas.", |core| {
+    ("hints", Kind::Gauge, "Hints (writes for unavailable replicas) held.", |core| core.hints),
+    ("hint_bytes", Kind::Gauge, "Bytes of hints held for unavailable replicas.", |core| {
         core.hint_bytes
     }),
-    ("hints_kept", Kind::Counter, "Writes that were kept for an absent replica.", |core| {
+    ("hints_kept", Kind::Counter, "Hints stored for an unavailable replica.", |core| {
         core.hint_counters.kept
     }),
-    ("hints_handed_over", Kind::Counter, "Kept writes that their replica has confirmed.", |core| {
+    ("hints_handed_over", Kind::Counter, "Hints acknowledged by their replica.", |core| {
         core.hint_counters.handed_over
     }),
-    (
-        "hints_replaced",
-        Kind::Counter,
-        "Kept writes replaced by a newer one to the same key.",
-        |core| core.hint_counters.replaced,
-    ),
-    ("hints_dropped_for_room", Kind::Counter, "Kept writes dropped for lack of room.", |core| {
+    ("hints_replaced", Kind::Counter, "Hints replaced by a newer write to the same key.", |core| {
+        core.hint_counters.replaced
+    }),
+    ("hints_dropped_for_room", Kind::Counter, "Hints dropped for lack of memory.", |core| {
         core.hint_counters.dropped_for_room
     }),
     (
         "hints_dropped_for_age",
         Kind::Counter,
-        "Kept writes dropped for age, or because their replica was forgotten.",
+        "Hints dropped because they expired or their replica was forgotten.",
         |core| core.hint_counters.dropped_for_age,
     ),
     (

@@ -12,8 +12,8 @@ type Times = fn(&LoopReport) -> &LatencyHistogram;
 
 /// Name, meaning and place of each histogram.
 const HISTOGRAMS: [(&str, &str, Times); 4] = [
-    ("turn", "Length of the turns of the cores' loops.", |it| &it.turns),
-    ("loop_lag", "How late the cores were for their timers.", |it| &it.lag),
+    ("turn", "Duration of event-loop iterations.", |it| &it.turns),
+    ("loop_lag", "Delay between a timer's due time and its execution.", |it| &it.lag),
     ("mesh_queue", "Time that a sample of messages waited for another core.", |it| &it.mesh_queue),
     ("link_queue", "Time that a sample of frames waited to be sent to another node.", |it| {
         &it.link_queue

@@ -88,12 +88,12 @@ fn node(snapshot: &Snapshot<'_>, page: &mut Page) {
     );
     gauge(
         "tracking_clients",
-        "Connections that are told of changes of keys.",
+        "Connections with client-side caching (tracking) enabled.",
         snapshot.sum(|core| core.trackers),
     );
     gauge(
         "tracked_keys",
-        "Keys of whose changes clients are told because they have read them.",
+        "Keys tracked for client-side caching.",
         snapshot.sum(|core| core.tracked_keys),
     );
     gauge(
@@ -107,14 +107,14 @@ fn node(snapshot: &Snapshot<'_>, page: &mut Page) {
     }
     page.single("uptime_seconds", Kind::Gauge, "Time since startup.", Seconds(process.uptime));
     let (hot_keys, hottest) = hot_keys::summary(snapshot);
-    let help = "Keys that clients of this node ask for very often.";
+    let help = "Hot keys among the requests of this node's clients.";
     page.single("hot_keys", Kind::Gauge, help, hot_keys);
     let help = "Requests per second for the hottest key.";
     page.single("hottest_key_requests_per_second", Kind::Gauge, help, format_args!("{hottest:.1}"));
     if let Some(view) = snapshot.cluster {
         let hottest =
             view.hot_keys.first().map_or(0.0, |(_, per_minute)| f64::from(*per_minute) / 60.0);
-        let help = "Requests per second for the hottest key, through all nodes together.";
+        let help = "Requests per second for the hottest key, across all nodes.";
         page.single(
             "cluster_hottest_key_requests_per_second",
             Kind::Gauge,
@@ -169,9 +169,9 @@ fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
     type Figure = (&'static str, &'static str, fn(&CommandTotals) -> f64);
     const FIGURES: [Figure; 4] = [
         ("calls", "Calls of the command.", |command| command.calls as f64),
-        ("rejected", "Commands refused for their form.", |command| command.rejected as f64),
-        ("failed", "Calls answered with an error.", |command| command.failed as f64),
-        ("seconds", "Estimated time of its calls.", |command| command.micros / 1e6),
+        ("rejected", "Calls rejected as malformed.", |command| command.rejected as f64),
+        ("failed", "Calls that returned an error.", |command| command.failed as f64),
+        ("seconds", "Estimated time spent executing the command.", |command| command.micros / 1e6),
     ];
     let commands = snapshot.commands();
     let figures = commands.commands();
@@ -186,7 +186,7 @@ fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
             ));
         }
     }
-    page.family("errors", Kind::Counter, "Errors answered, by their code.");
+    page.family("errors", Kind::Counter, "Error replies by error code.");
     for (code, count) in commands.errors() {
         page.line(format_args!("ringlane_errors_total{{code=\"{code}\"}} {count}"));
     }
@@ -197,14 +197,14 @@ fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
     use Kind::{Counter, Gauge};
     type Figure = (&'static str, Kind, &'static str, fn(&CoreStats) -> u64);
     const FIGURES: [Figure; 7] = [
-        ("items", Gauge, "Live items of the core.", |core| core.gauges.items),
+        ("items", Gauge, "Live items in the core's shard.", |core| core.gauges.items),
         ("item_bytes", Gauge, "Bytes of the core's items.", |core| core.gauges.item_bytes),
         ("connections", Gauge, "Open connections of the core.", |core| core.curr_connections),
         ("evictions", Counter, "Items the core evicted.", |core| core.counters.evictions),
         (
             "local_requests",
             Counter,
-            "Requests that the core answered for its own clients.",
+            "Requests that the core executed for its own clients.",
             |core| core.local_requests,
         ),
         (
@@ -213,7 +213,7 @@ fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
             "Requests that the core forwarded to other cores.",
             |core| core.forwarded_requests,
         ),
-        ("served_requests", Counter, "Requests that the core answered for other cores.", |core| {
+        ("served_requests", Counter, "Requests that the core executed for other cores.", |core| {
             core.served_requests
         }),
     ];
@@ -253,9 +253,14 @@ fn per_class(snapshot: &Snapshot<'_>, page: &mut Page) {
         ("chunks_used", Gauge, "Chunks of the slab class in use.", |class| class.used_chunks),
         ("items", Gauge, "Items of the slab class.", |class| class.number),
         ("item_bytes", Gauge, "Bytes of the slab class's items.", |class| class.mem_requested),
-        ("oldest_seconds", Gauge, "Time since the last use of its oldest item.", |class| class.age),
+        (
+            "oldest_seconds",
+            Gauge,
+            "Time since the slab class's oldest item was last used.",
+            |class| class.age,
+        ),
         ("evictions", Counter, "Items of the slab class evicted.", |class| class.evicted),
-        ("out_of_memory", Counter, "Stores refused for lack of memory.", |class| class.outofmemory),
+        ("out_of_memory", Counter, "Writes refused for lack of memory.", |class| class.outofmemory),
         ("reclaimed", Counter, "Expired items whose memory was reclaimed.", |class| {
             class.reclaimed
         }),

@@ -58,11 +58,11 @@ pub enum MemoryLoss {
 impl fmt::Display for MemoryLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Caught => write!(f, "was caught within a change"),
+            Self::Caught => write!(f, "was in the middle of a write when the process died"),
             Self::Damaged => write!(f, "is damaged"),
-            Self::Forsaken => write!(f, "is of no use without that of the other cores"),
+            Self::Forsaken => write!(f, "is unusable without the other shards"),
             Self::Doubted => {
-                write!(f, "has seen {DOUBTS_MAX} processes fail before it was verified")
+                write!(f, "was still unverified after {DOUBTS_MAX} processes failed")
             }
         }
     }

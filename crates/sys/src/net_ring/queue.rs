@@ -183,7 +183,7 @@ impl Queue {
         let told = submission.is_empty() && !submission.cq_overflow();
         drop(submission);
         let lost = self.ring.completion().overflow();
-        assert_eq!(lost, 0, "the kernel had no memory to tell what has become of operations");
+        assert_eq!(lost, 0, "the kernel ran out of memory and dropped io_uring completions");
         told
     }
 }

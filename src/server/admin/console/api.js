@@ -32,7 +32,7 @@ export async function ask(path, method = "GET") {
     response = await fetch(path, { method, headers, signal: AbortSignal.timeout(PATIENCE_MS) });
     text = await response.text();
   } catch {
-    throw new Refusal(0, "the node does not answer");
+    throw new Refusal(0, "the node is not responding");
   }
   // Refusals are text. A node that is not healthy says why in JSON, with the status 503.
   if (response.headers.get("Content-Type") !== "application/json") {

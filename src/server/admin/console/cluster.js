@@ -39,7 +39,7 @@ function dataBadge(member, epoch) {
   if (member.roster === "none") return badge("not on the ring");
   if (member.roster === "replaced") return badge("replaced");
   if (member.state === "dead") return badge("unknown");
-  return member.settled >= epoch ? badge("complete", "good") : badge("copying", "warn");
+  return member.settled >= epoch ? badge("in sync", "good") : badge("copying", "warn");
 }
 
 function memberTable() {
@@ -62,7 +62,7 @@ function transfers() {
   function show({ arriving_share: share, transfer_bytes_left: left, filled_bytes: filled, handed_bytes: handed }) {
     before = share === 0 ? filled : Math.min(before, filled);
     const done = filled - before;
-    const progress = `${percent(share)} of the ring is being copied to this node: about ${bytes(left)} are left, and ${bytes(done)} have come while you watched.`;
+    const progress = `${percent(share)} of the ring is being copied to this node: about ${bytes(left)} are left, and ${bytes(done)} have arrived since you opened this view.`;
     node.replaceChildren(
       ...(share === 0 ? [el("p", {}, "Nothing is being copied to this node.")] : [el("p", {}, progress), meter(done / (done + left))]),
       hint(`${bytes(filled)} received and ${bytes(handed)} handed over since the node started.`),
@@ -79,7 +79,7 @@ function keyFinder(found) {
     event.preventDefault();
     try {
       const { replicas, point } = await ask(`cluster/ring?key=${keyParameter(input.value)}`);
-      answer.textContent = `Kept by ${replicas.join(", ")}.`;
+      answer.textContent = `Stored on ${replicas.join(", ")}.`;
       found(point);
     } catch (refusal) {
       answer.textContent = refusal.message;
@@ -90,7 +90,7 @@ function keyFinder(found) {
 
 export function cluster(who) {
   if (who.node_id === null) {
-    return { nodes: [card("Cluster", null, empty("This node is standalone. With --cluster-listen it founds or joins a cluster."))] };
+    return { nodes: [card("Cluster", null, empty("This node is standalone. Start it with --cluster-listen to bootstrap or join a cluster."))] };
   }
   let [status, point] = [null, null];
   let ring = { epoch: 0, nodes: [], owners: [] };
@@ -105,8 +105,8 @@ export function cluster(who) {
     status = latest;
     figures.show([
       ["Cluster", status.cluster_name, status.awaits ?? `epoch ${status.epoch}`],
-      ["Copies of each key", status.replicas, `${status.write_quorum} for a write, ${status.read_quorum} for a read`],
-      ["Writes for absent nodes", count(status.hints), status.hints ? `the oldest is ${span(status.replication_lag)} old` : "none is waiting"],
+      ["Replicas per key", status.replicas, `write quorum ${status.write_quorum}, read quorum ${status.read_quorum}`],
+      ["Hinted writes", count(status.hints), status.hints ? `the oldest is ${span(status.replication_lag)} old` : "none pending"],
       ["Quorum failures", exact(status.quorum_failures), "requests with too few replicas"],
     ]);
     members.show(status.members.map((member) => {
@@ -121,8 +121,8 @@ export function cluster(who) {
     point = found;
     draw();
   });
-  const left = card("Ring", "Outside, each node's share of the keys. Inside, where they lie. Pale nodes do not answer.", picture, finder);
-  const about = "Keys: those of which it is the first replica. Copies: its share of all copies.";
+  const left = card("Ring", "The outer ring shows each node's share of the keys, the inner ring its ranges. Pale nodes are not responding.", picture, finder);
+  const about = "Keys: the share for which the node is the first replica. Copies: the node's share of all replicas.";
   const right = el("div", { class: "stack" }, card("Members", about, members.node), card("Transfers", null, copying.node));
   return { nodes: [figures.node, el("div", { class: "split" }, left, right)], refresh };
 }

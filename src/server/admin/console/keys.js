@@ -21,7 +21,7 @@ function valueOf(item) {
   const hex = () => Array.from(start, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
   return [
     el("pre", { tabindex: 0 }, isText ? text : hex()),
-    !isText && hint("This is no text, so its bytes are shown."),
+    !isText && hint("The value is not text, so its bytes are shown."),
     isCut && hint(`These are the first ${bytes(start.length)}.`),
   ];
 }
@@ -69,7 +69,7 @@ function itemCard(database, deleted) {
     const remove = () => request(path, "DELETE", (answer) => {
       deleted(text);
       input.focus();
-      return [note(answer.deleted ? "The key is deleted." : "The key was gone already.", "good")];
+      return [note(answer.deleted ? "The key is deleted." : "The key no longer exists.", "good")];
     });
     request(path, "GET", (item) => {
       if (item.type === "none") return [note("There is no such key.", "")];
@@ -103,7 +103,7 @@ function listCard(database, open) {
         if (own !== walk) return;
         list.append(...page.keys.map(keyText).map((text) => el("li", {}, button(text, () => open(text), "key"))));
         own.cursor = page.cursor;
-        if (own.cursor === "0") return end.replaceChildren(hint(list.children.length ? "That is all." : "No key matches."));
+        if (own.cursor === "0") return end.replaceChildren(hint(list.children.length ? "No more keys." : "No key matches."));
       }
       const isFull = list.children.length >= KEYS_SHOWN_MAX;
       end.replaceChildren(isFull ? hint("There are more: narrow the pattern.") : button("More", () => more(own)));
@@ -127,7 +127,7 @@ function listCard(database, open) {
 
   const form = el("form", { class: "row", onsubmit }, field("Pattern", input), el("button", {}, "List"));
   const remove = (text) => [...list.children].find((item) => item.textContent === text)?.remove();
-  return { node: card("Find keys", "Those that this node holds. A * stands for anything.", form, list, end), clear, remove };
+  return { node: card("Find keys", "Searches the keys on this node. A * matches any characters.", form, list, end), clear, remove };
 }
 
 export function keys(who) {

@@ -6,7 +6,7 @@ import { exact, keyText, micros } from "./format.js";
 
 const ENTRIES_SHOWN_MAX = 128;
 const WINDOWS = { "10s": "10 seconds", "1m": "minute", "5m": "5 minutes" };
-const WAITS = { answer: "for another core or node", send: "for sending" };
+const WAITS = { answer: "waiting for another core or node", send: "waiting to be sent" };
 
 const time = (title, name) => [title, (it) => (it.calls ? micros(it[name]) : "–"), "number"];
 const FIGURES = [
@@ -22,7 +22,7 @@ const command = (it) => [it.command, el("span", { class: "hint" }, ` ${it.protoc
 
 /** The largest part of a slow call's time. */
 function cause(it) {
-  const parts = [[it.turn_us, "in the core's turn"], [it.queued_us, "in the queue"], [it.waited_us, WAITS[it.waited_for]]];
+  const parts = [[it.turn_us, "in the event-loop iteration"], [it.queued_us, "in the queue"], [it.waited_us, WAITS[it.waited_for]]];
   const [longest, where] = parts.reduce((one, other) => (other[0] > one[0] ? other : one));
   return `${micros(longest)} ${where}`;
 }
@@ -43,7 +43,7 @@ export function latency() {
     ["Command", (it) => [it.calls > 1 && `${exact(it.calls)} × `, ...command(it)]],
     ["Key", key, "wrap"],
     ["Client", (it) => keyText(it.client_name ?? it.client ?? ""), "wrap"],
-    ["Most of it", cause],
+    ["Longest phase", cause],
   ], "No call was slow.");
 
   function sample(_, page) {
@@ -53,11 +53,11 @@ export function latency() {
 
   async function refresh() {
     const { threshold_us: least, slow_calls: calls, entries } = await ask("slowlog");
-    summary.textContent = least < 0 ? "It is turned off." : `The latest calls that took ${micros(least)} or more, of ${exact(calls)}.`;
+    summary.textContent = least < 0 ? "The slow log is disabled." : `The latest calls that took ${micros(least)} or more, of ${exact(calls)}.`;
     slow.show(entries.slice(0, ENTRIES_SHOWN_MAX));
   }
 
-  const about = "From a request's arrival until its answer leaves. 99 % of the calls took no longer than p99.";
+  const about = "Time from request arrival to reply. 99 % of the calls took no longer than p99.";
   const nodes = [
     card("All commands", about, windows.node),
     card("By command", "Since the start, or since the statistics were reset.", commands.node),

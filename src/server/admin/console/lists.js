@@ -19,7 +19,7 @@ export function hotKeys(who) {
     ["Per second", (it) => count(it.per_second), "number"],
     ["", (it) => meter(it.share), "grow"],
     ["Database", (it) => it.database, "number"],
-  ], "No key is asked for often enough to count as hot.");
+  ], "No key is requested often enough to count as hot.");
   const [here, everywhere] = [list(), list()];
   const withShares = (keys) => keys.map((it) => ({ ...it, share: it.per_second / keys[0].per_second }));
 
@@ -29,8 +29,8 @@ export function hotKeys(who) {
     everywhere.show(withShares(page.cluster_keys));
   }
 
-  const nodes = [card("Hot keys", "What clients of this node ask for most, estimated from samples.", here.node)];
-  if (who.node_id !== null) nodes.push(card("Hot keys of the cluster", "Through all nodes together.", everywhere.node));
+  const nodes = [card("Hot keys", "The keys that this node's clients request most, estimated from samples.", here.node)];
+  if (who.node_id !== null) nodes.push(card("Hot keys of the cluster", "Summed across all nodes.", everywhere.node));
   return { nodes: [el("div", { class: "plots" }, nodes)], refresh };
 }
 
@@ -63,7 +63,7 @@ export function clients() {
     show();
   }
 
-  const about = "Name, user, library and last command are shown for clients of Redis' protocol.";
+  const about = "Name, user, library and last command are shown for Redis clients.";
   return { nodes: [card("Clients", about, field("Filter", filter), list.node, summary)], refresh };
 }
 
@@ -92,6 +92,6 @@ export function settings() {
     show();
   }
 
-  const about = "What this node runs with, and the flags that change it. Those that are live, with their flags in bold, can change without a restart.";
+  const about = "This node's settings and their flags. Live settings, whose flags are bold, can change without a restart.";
   return { nodes: [card("Settings", about, field("Filter", filter), list)], refresh, isStatic: true };
 }

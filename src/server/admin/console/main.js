@@ -126,7 +126,7 @@ async function poll(own) {
     } catch (error) {
       if (own !== session) return;
       if (error.status === 401 || error.status === 403) return end(`You have been logged out. ${error.message}`);
-      showNode(own.who, badge("no answer", "bad"), `${error.message} These figures are old; trying again.`);
+      showNode(own.who, badge("not responding", "bad"), `${error.message} These figures are stale; retrying.`);
     }
   }
 }

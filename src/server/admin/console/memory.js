@@ -8,7 +8,7 @@ import { keyLink } from "./lists.js";
 const TYPES = { string: "Strings", list: "Lists", set: "Sets", hash: "Hashes", zset: "Sorted sets", stream: "Streams" };
 const PARTS = {
   item_bytes: "Items",
-  slack_bytes: "Rest of their chunks",
+  slack_bytes: "Slack in chunks",
   free_chunk_bytes: "Free chunks",
   index_bytes: "Index",
   unassigned_bytes: "Free pages",
@@ -40,7 +40,7 @@ export function memory() {
     figures.show([
       ["Limit", bytes(page.limit_bytes), "for items and their index"],
       ["Items", bytes(page.item_bytes), `${percent(page.item_bytes / page.limit_bytes)} of the limit`],
-      ["Process in RAM", bytes(page.resident_bytes), `at most ${bytes(page.resident_peak_bytes)} so far`],
+      ["Resident memory", bytes(page.resident_bytes), `peak ${bytes(page.resident_peak_bytes)}`],
       ["Fragmentation", page.fragmentation?.toFixed(2) ?? "–", "bytes of pages per byte of items"],
       ["Connections", bytes(page.connection_bytes), `and ${bytes(page.receive_buffer_bytes)} of buffers`],
     ]);
@@ -51,15 +51,15 @@ export function memory() {
     classes.show(withShares(page.classes.map((it) => ({ ...it, bytes: it.chunks * it.chunk_bytes }))));
   }
 
-  const about = "Memory is given out in pages. A class cuts its pages into chunks of one size, and an item takes the smallest that fits.";
+  const about = "Memory is allocated in pages. A slab class splits its pages into chunks of one size, and an item takes the smallest chunk that fits.";
   const halves = el("div", { class: "plots" },
-    card("Memory by use", "Together they are the limit.", parts.node),
+    card("Memory by use", "The parts add up to the memory limit.", parts.node),
     card("Memory by type", "Headers, keys and values.", types.node));
   return { nodes: [figures.node, advice, halves, card("Memory by slab class", about, classes.node)], refresh };
 }
 
 export function bigKeys(who) {
-  const [age, uncounted] = [hint("Looking at the keys…"), hint()];
+  const [age, uncounted] = [hint("Scanning the keys…"), hint()];
   // Of a long key the node tells only the beginning.
   const isCut = (it) => it.key.replace(/%../g, "%").length < it.key_bytes;
   const keys = table([

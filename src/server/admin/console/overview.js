@@ -30,10 +30,10 @@ const hitRatio = (hits, misses) => hits / (hits + misses);
 export function overview() {
   const figures = tiles();
   const plots = {
-    requests: plot("Requests", "Per second. Gets and sets are those on this node's items.", ["all", "gets", "sets"], count),
-    latency: plot("Latency", "From a request's arrival until its answer leaves, over 10 s.", ["p50", "p99", "p99.9"], micros),
+    requests: plot("Requests", "Per second. Gets and sets count only this node's items.", ["all", "gets", "sets"], count),
+    latency: plot("Latency", "Time from request arrival to reply, over 10 s.", ["p50", "p99", "p99.9"], micros),
     hits: plot("Hit ratio", "Gets that found their key.", ["hits"], percent, { top: 1 }),
-    network: plot("Network", "Bytes per second, with clients.", ["sent", "received"], bytes, { isBinary: true }),
+    network: plot("Network", "Client traffic in bytes per second.", ["sent", "received"], bytes, { isBinary: true }),
     busy: plot("Cores", "Share of the time spent working.", ["average", "busiest"], percent, { top: 1 }),
     evictions: plot("Evictions", "Items removed per second to make room.", ["evicted"], count),
   };
@@ -51,10 +51,10 @@ export function overview() {
     plots.busy.add([busy.reduce((sum, share) => sum + share) / busy.length, Math.max(...busy)]);
     plots.evictions.add([of("evictions")]);
     figures.show([
-      ["Requests/s", count(of("requests")), `${count(now.requests)} in all`],
-      ["Hit ratio", percent(hits), `${percent(hitRatio(now.get_hits, now.get_misses))} in all`],
+      ["Requests/s", count(of("requests")), `${count(now.requests)} in total`],
+      ["Hit ratio", percent(hits), `${percent(hitRatio(now.get_hits, now.get_misses))} overall`],
       ["Items", count(now.curr_items), `${count(now.evictions)} evicted`],
-      ["Memory of items", bytes(now.bytes), `${percent(now.bytes / now.limit_maxbytes)} of ${bytes(now.limit_maxbytes)}`],
+      ["Item memory", bytes(now.bytes), `${percent(now.bytes / now.limit_maxbytes)} of ${bytes(now.limit_maxbytes)}`],
       ["Connections", exact(now.curr_connections), `of ${exact(now.max_connections)}`],
       ["Uptime", span(now.uptime), now.threads === 1 ? "1 core" : `${now.threads} cores`],
     ]);

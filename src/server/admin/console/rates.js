@@ -4,7 +4,7 @@ import { ask } from "./api.js";
 import { card, el, table } from "./dom.js";
 import { count, exact, percent } from "./format.js";
 
-const WINDOWS = Object.entries({ "10s": "10 seconds", "1m": "Minute", "5m": "5 minutes", total: "In all" });
+const WINDOWS = Object.entries({ "10s": "10 seconds", "1m": "Minute", "5m": "5 minutes", total: "Total" });
 
 /** A figure with a smaller one behind it; a dash where nothing has happened. */
 const pair = (has, figure, detail) => (has ? [figure, el("span", { class: "hint" }, ` ${detail}`)] : "–");
@@ -21,8 +21,8 @@ export function rates() {
   /** Rows are `[name, what they show of a window]`. */
   const byWindow = (title, cell, nothing) =>
     table([[title, ([name]) => name], ...WINDOWS.map(([id, name]) => [name, ([, of]) => cell(of(page[id]), page[id]), "number"])], nothing);
-  const reads = byWindow("Protocol", hits, "No value has been asked for yet.");
-  const failures = byWindow("Code", errors, "No error has been answered.");
+  const reads = byWindow("Protocol", hits, "No key has been read yet.");
+  const failures = byWindow("Code", errors, "No error has been returned.");
   const rows = (list, all) => {
     const each = Object.keys(page.total[list]).map((name) => [name, (window) => window[list][name]]);
     return each.length ? [["All", all], ...each] : [];
@@ -35,8 +35,8 @@ export function rates() {
   }
 
   const nodes = [
-    card("Hit ratio by protocol", "Of the keys whose values clients of this node asked for, wherever they are kept.", reads.node),
-    card("Errors", "By the word with which the answer begins, and as a share of all calls.", failures.node),
+    card("Hit ratio by protocol", "Reads by this node's clients, whichever node stores the key.", reads.node),
+    card("Errors", "By error code (the first word of the reply), and as a share of all calls.", failures.node),
   ];
   return { nodes, refresh };
 }

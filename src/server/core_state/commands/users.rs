@@ -168,7 +168,8 @@ impl CoreState {
         self.counters.access_denials += mem::take(&mut self.engine.denials.count);
         for (Denied { user, command, denial }, count) in self.engine.denials.kept.drain(..) {
             let (name, reason) = (user.name.escape_ascii(), denial.name());
-            let line = format_args!("refused {command} of user {name}: no right to the {reason}");
+            let line =
+                format_args!("refused {command} of user {name}: no permission for the {reason}");
             let fields: [(_, &dyn Display); 3] =
                 [("user", &name), ("command", &command), ("reason", &reason)];
             self.node.log_fields(Level::Warn, (LogKind::Denial, &user.name), &fields, line);
@@ -231,7 +232,9 @@ impl CoreState {
 
     fn note_user_changed(&self, name: &[u8]) {
         let shown = name.escape_ascii();
-        let line = format_args!("a client has changed user {shown}, until the file is read again");
+        let line = format_args!(
+            "a client changed user {shown}; the change lasts until --auth-file is reloaded"
+        );
         self.node.log_fields(Level::Warn, (LogKind::Users, name), &[("user", &shown)], line);
         self.node.announce_user_news();
     }

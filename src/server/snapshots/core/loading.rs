@@ -73,7 +73,8 @@ impl CoreSnapshots {
         let is_overrun = &shared(node).is_overrun;
         if engine.shard.hides_too_many() && !is_overrun.swap(true, Relaxed) {
             log::warn!(kind = "snapshot";
-                "clients have written more keys than can be noted while loading: requests are refused until its end"
+                "clients wrote more keys than can be tracked during loading: requests are refused \
+                 until loading ends"
             );
         }
         if is_overrun.load(Relaxed) {

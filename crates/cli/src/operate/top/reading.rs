@@ -69,19 +69,19 @@ fn sheet(asker: &mut Asker<'_>, tab: Tab) -> Result<Option<Sheet>, CliError> {
     let (about, table) = match tab {
         Tab::Overview => return Ok(None),
         Tab::Latency => plain(
-            "From a request's arrival until its answer leaves: lately, and by command in all.",
+            "Time from request arrival to reply: recent windows, then totals by command.",
             reports::latency(asker)?,
         ),
-        Tab::SlowLog => plain("Calls that took long, the latest first.", reports::slow_log(asker)?),
+        Tab::SlowLog => plain("Slow calls, newest first.", reports::slow_log(asker)?),
         Tab::Memory => (memory(&Figures::ask(asker, "memory")?), reports::classes(asker)?),
-        Tab::HotKeys => plain("What clients of this node ask for most.", reports::hot_keys(asker)?),
+        Tab::HotKeys => {
+            plain("The keys that this node's clients request most.", reports::hot_keys(asker)?)
+        }
         Tab::BigKeys => plain(
-            "The largest keys of each type when this view was chosen; 6 looks again.",
+            "The largest keys of each type when this view was opened; press 6 to rescan.",
             reports::big_keys(asker)?,
         ),
-        Tab::Clients => {
-            plain("Connections, those that were active last first.", reports::clients(asker)?)
-        }
+        Tab::Clients => plain("Connections, most recently active first.", reports::clients(asker)?),
         Tab::Cluster => {
             Figures::ask(asker, "cluster").map(|it| (cluster(&it), reports::members(&it)))?
         }

@@ -45,8 +45,8 @@ fn swapped(_: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
     let bytes = snapshot.process.resident?.swapped_bytes;
     (bytes >= 4 * MIB).then(|| {
         format!(
-            "{} of the process are in swap, and a core that needs them stands still with all of its clients. \
-             Lower --memory, or keep the process from being swapped.",
+            "{} of the process are in swap. A core that touches swapped memory stalls all of its \
+             clients. Lower --memory, or keep the process from being swapped.",
             Bytes(bytes)
         )
     })
@@ -60,11 +60,11 @@ fn refusing(memory: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
         false => "Raise --memory, give keys a TTL, or choose a policy with --eviction.",
     };
     if refused > 0 {
-        return Some(format!("Stores were refused for lack of memory, {refused} so far. {help}"));
+        return Some(format!("Writes were refused for lack of memory, {refused} so far. {help}"));
     }
     let is_nearly_full = memory.used() + memory.slack > memory.limit / 10 * 9;
     (!evicts && is_nearly_full)
-        .then(|| format!("Memory is nearly full and nothing is evicted: stores will fail. {help}"))
+        .then(|| format!("Memory is nearly full and nothing is evicted: writes will fail. {help}"))
 }
 
 fn outgrown(memory: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
@@ -87,8 +87,9 @@ fn connections(_: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
     let refused = snapshot.sum(|core| core.connections.uploads_refused);
     (closed + refused > 0).then(|| {
         format!(
-            "The memory of connections ran out: {closed} were closed and {refused} long values refused. Look in \
-             CLIENT LIST for clients that do not read their answers, or raise --connection-memory."
+            "Connection memory ran out: {closed} connections were closed and {refused} large \
+             values refused. Look in CLIENT LIST for clients that do not read their replies, or \
+             raise --connection-memory."
         )
     })
 }
@@ -101,16 +102,17 @@ fn churning(_: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
     let unread = snapshot.sum(|core| core.counters.evicted_unfetched);
     if unread > evicted / 10 * 9 {
         return Some(format!(
-            "{} % of the evicted items were never read. If they would have been, raise --memory; if not, \
-             storing them is wasted work, and `stats prefixes` shows whose they may be.",
+            "{} % of the evicted items were never read. If clients would have read them later, \
+             raise --memory. Otherwise storing them is wasted work, and `stats prefixes` helps to \
+             find their source.",
             100 * unread / evicted
         ));
     }
     let class = classes::merged(snapshot).into_iter().max_by_key(|class| class.evicted)?;
     (class.evicted_time < YOUNG_SECONDS).then(|| {
         format!(
-            "The last item of about {} that was evicted had been used {} s before. If the hit ratio is too low, \
-             raise --memory.",
+            "The last evicted item of about {} had been idle for {} s. If the hit ratio is too \
+             low, raise --memory.",
             Bytes(class.chunk_size),
             class.evicted_time
         )
@@ -124,8 +126,9 @@ fn stranded(memory: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
     let classes = classes::merged(snapshot).into_iter();
     let class = classes.max_by_key(|class| class.free_chunks * class.chunk_size)?;
     Some(format!(
-        "{} lie in free chunks, most of all in class {}, for items of about {}. Items of other sizes can use \
-         them only once pages have moved, which `slabs reassign` does at once.",
+        "{} are in free chunks, mostly in slab class {}, for items of about {}. Items of other \
+         sizes can use that memory only after its pages are reassigned; `slabs reassign` does so \
+         immediately.",
         Bytes(memory.free_chunks),
         class.class,
         Bytes(class.chunk_size)
@@ -135,8 +138,9 @@ fn stranded(memory: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
 fn slack(memory: &MemoryUse, _: &Snapshot<'_>) -> Option<String> {
     (memory.slack > memory.limit / 5).then(|| {
         format!(
-            "{} are lost in chunks that their items do not fill. Lists, sets, hashes and sorted sets that have \
-             shrunk do that, and writing them anew packs them; `stats bigkeys` names the largest.",
+            "{} are lost in chunks that their items do not fill. Lists, sets, hashes and sorted \
+             sets that have shrunk cause this, and rewriting them compacts them; `stats bigkeys` \
+             names the largest.",
             Bytes(memory.slack)
         )
     })
@@ -147,8 +151,8 @@ fn sparse_index(memory: &MemoryUse, _: &Snapshot<'_>) -> Option<String> {
     const BYTES_PER_KEY: u64 = 64;
     (memory.index > memory.limit / 10 && memory.index > BYTES_PER_KEY * memory.keys).then(|| {
         format!(
-            "The index takes {} for only {} keys: it has grown for many more, and does not shrink. If these will \
-             not come back, a restart gives that memory to items.",
+            "The index takes {} for only {} keys: it grew for many more keys and does not shrink. \
+             If the key count will stay low, a restart frees that memory for items.",
             Bytes(memory.index),
             memory.keys
         )
@@ -211,13 +215,10 @@ mod tests {
             ),
             (|core, _, _| core.counters.store_no_memory = 3, "lack of memory, 3 so far"),
             (|_, resident, _| resident.bytes += 8 << 30, "far more than"),
-            (|core, _, _| core.connections.stalled_kicks = 2, "2 were closed"),
+            (|core, _, _| core.connections.stalled_kicks = 2, "2 connections were closed"),
             (|core, _, _| core.counters.evicted_unfetched = 9500, "95 % of the evicted"),
-            (
-                |core, _, _| core.classes[0].evicted_time = 4,
-                "1.5 KiB that was evicted had been used 4 s",
-            ),
-            (|core, _, percent| core.gauges.chunk_bytes = 60 * percent, "most of all in class 7"),
+            (|core, _, _| core.classes[0].evicted_time = 4, "1.5 KiB had been idle for 4 s"),
+            (|core, _, percent| core.gauges.chunk_bytes = 60 * percent, "mostly in slab class 7"),
             (|core, _, percent| core.gauges.item_bytes = 60 * percent, "do not fill"),
             (|core, _, percent| core.gauges.index_bytes = 15 * percent, "for only 0 keys"),
         ];

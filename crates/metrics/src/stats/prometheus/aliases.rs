@@ -147,7 +147,7 @@ fn family(
 ) {
     let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
     let exporter = name.split('_').next().unwrap_or_default();
-    page.line(format_args!("# HELP {name} As {exporter}_exporter has it."));
+    page.line(format_args!("# HELP {name} Alias of the {exporter}_exporter metric."));
     page.line(format_args!("# TYPE {name} {kind}"));
     for (labels, value) in samples {
         page.line(format_args!("{name}{labels} {value}"));

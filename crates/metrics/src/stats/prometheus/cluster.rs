@@ -22,7 +22,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     page.single(
         "cluster_replication_lag_seconds",
         Kind::Gauge,
-        "Age of the oldest write that this node keeps for an absent replica.",
+        "Age of the oldest hint that this node holds for an unavailable replica.",
         Seconds(replication_lag(snapshot)),
     );
     for (name, bytes) in [("sent", view.gossip.sent), ("received", view.gossip.received)] {
@@ -35,25 +35,25 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
 }
 
 fn members(view: &ClusterView, page: &mut Page) {
-    let help = "Decisions on the roster since the cluster was founded; 0 without a cluster.";
+    let help = "Membership changes since the cluster was bootstrapped; 0 without a cluster.";
     page.single("cluster_epoch", Kind::Gauge, help, view.epoch);
-    page.family("cluster_members", Kind::Gauge, "Members on the roster by their state.");
+    page.family("cluster_members", Kind::Gauge, "Cluster members by state.");
     for state in [Health::Alive, Health::Suspect, Health::Dead] {
         let count = on_roster(view).filter(|(member, _)| member.health == state).count();
         page.line(format_args!("ringlane_cluster_members{{state=\"{}\"}} {count}", health(state)));
     }
     let unsettled = on_roster(view).filter(|(member, _)| member.settled < view.epoch).count();
-    let help = "Members that have not yet copied all that the last decision gave them.";
+    let help = "Members not yet in sync after the last membership change.";
     page.single("cluster_members_unsettled", Kind::Gauge, help, unsettled);
 }
 
 fn per_member(snapshot: &Snapshot<'_>, view: &ClusterView, page: &mut Page) {
-    page.family("cluster_member_share", Kind::Gauge, "Share of the keys that a member has.");
+    page.family("cluster_member_share", Kind::Gauge, "Share of the keys that a member owns.");
     for (member, share) in on_roster(view) {
         let node = Label(&member.id);
         page.line(format_args!("ringlane_cluster_member_share{{node=\"{node}\"}} {share:.4}"));
     }
-    let help = "Whether a circuit breaker of this node for another one is not closed.";
+    let help = "1 while a circuit breaker from this node to the peer is not closed.";
     page.family("cluster_breaker_open", Kind::Gauge, help);
     for (member, _) in on_roster(view) {
         if let Some(state) = breaker(snapshot.cores, member.key) {

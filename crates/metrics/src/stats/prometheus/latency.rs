@@ -30,7 +30,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
         let command = COMMANDS.into_iter().find(|it| *it == command).unwrap_or("other");
         series.entry((protocol, command)).or_default().add(&times);
     }
-    let help = "Time from the arrival of a call to the hand-over of its answer to the kernel.";
+    let help = "Time from the arrival of a request until its reply is passed to the kernel.";
     page.line(format_args!("# HELP {NAME} {help}"));
     page.line(format_args!("# TYPE {NAME} histogram"));
     for ((protocol, command), times) in series {
@@ -44,9 +44,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
         page.line(format_args!("{NAME}_sum{{{labels}}} {sum}"));
         page.line(format_args!("{NAME}_count{{{labels}}} {calls}"));
     }
-    let help = "Calls that were not timed because too many were under way.";
+    let help = "Calls that were not timed because too many were in flight.";
     page.single("untimed_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.untimed));
-    let help = "Calls that took as long as the threshold of the slow log, or longer.";
+    let help = "Calls that reached the slow log threshold.";
     page.single("slow_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.slow));
     render_loops(snapshot.cores, page);
 }
@@ -69,7 +69,11 @@ fn render_loops(cores: &[CoreStats], page: &mut Page) {
     for ((name, time), help) in loops::idle_times(cores).into_iter().zip(helps) {
         page.single(&format!("{name}_seconds"), Kind::Counter, help, Seconds(time));
     }
-    page.family("stalls", Kind::Counter, "Times that a core answered nobody for 2 ms or more.");
+    page.family(
+        "stalls",
+        Kind::Counter,
+        "Event-loop stalls: times that a core served no client for 2 ms or more.",
+    );
     for (cause, count) in loops::stalls(cores) {
         page.line(format_args!("ringlane_stalls_total{{cause=\"{cause}\"}} {count}"));
     }

@@ -10,7 +10,12 @@ use ringlane_types::ValueType;
 /// Renders the families.
 pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     if let Some(resident) = snapshot.process.resident {
-        page.single("resident_bytes", Kind::Gauge, "RAM of the whole process.", resident.bytes);
+        page.single(
+            "resident_bytes",
+            Kind::Gauge,
+            "Resident memory of the process.",
+            resident.bytes,
+        );
         let help = "Memory of the process that is in swap.";
         page.single("swapped_bytes", Kind::Gauge, help, resident.swapped_bytes);
     }
@@ -21,9 +26,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     labelled(page, family, ("type", names), types.map(|usage| usage.bytes));
     // Hits are the difference. As a counter they would fall when a read that was under way misses.
     let reads = snapshot.commands().outcomes().reads;
-    let family = ("protocol_reads", Kind::Counter, "Keys whose values clients have asked for.");
+    let family = ("protocol_reads", Kind::Counter, "Key reads by clients.");
     labelled(page, family, ("protocol", PROTOCOLS), reads.map(|reads| reads.keys));
-    let family = ("protocol_misses", Kind::Counter, "Keys whose values clients asked for in vain.");
+    let family = ("protocol_misses", Kind::Counter, "Key reads by clients that missed.");
     labelled(page, family, ("protocol", PROTOCOLS), reads.map(|reads| reads.misses));
 }
 
