@@ -1,73 +1,134 @@
-"""The examples of README.md, run as they stand there (but for the port)."""
+"""Runs the examples of the README and the manual as written, except for ports and directories.
 
-import os
+- In a `sh` block, a line that ends with `&` or begins with `cargo run` starts a server.
+- In a `console` block, each `$` line must print the lines below it; `...` matches any text.
+- Consecutive `python` blocks form one program, whose output is in its `# prints` comments.
+- A `toml` block that begins with `# NAME.toml` is written to that file.
+"""
+
+import itertools
 import re
+import shlex
+import socket
 import subprocess
 import sys
+import tempfile
 import time
+from pathlib import Path
 
-from harness import binary_from_arguments, free_port, require, require_program, server
+from harness import binary_from_arguments, free_port, require, require_program
 
 require("pymemcache", "redis")
-require_program("nc")
+require_program("nc", "curl", "redis-cli")
+
+ROOT = Path(__file__).resolve().parents[2]
+BINARY = shlex.quote(str(Path(binary_from_arguments()).resolve()))
+PAGES = [
+    "README.md",
+    "docs/tutorial.md",
+    "docs/configuration.md",
+    "docs/reference/cli.md",
+    "docs/reference/http.md",
+    "docs/reference/redis.md",
+]
 
 
-def blocks(text, language):
-    found = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    return [block for named, block in found if named == language]
+def wait_until(condition, what):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.05)
 
 
-def main():
-    root = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../..")
-    with open(os.path.join(root, "README.md")) as file:
-        text = file.read()
-    with server(binary_from_arguments(), 64, 1) as running:
-        python = "".join(blocks(text, "python"))
-        python = python.replace("11211", str(running.port))
-        done = subprocess.run([sys.executable, "-c", python], capture_output=True, timeout=60)
-        assert done.returncode == 0, done.stderr.decode()
-        said = re.findall(r"# prints (.*)", python)
-        assert said and done.stdout.decode().splitlines() == said, done.stdout
-        session, nodes_session = blocks(text, "console")
-        command, *expected = session.splitlines()
-        command = command.removeprefix("$ ").replace("11211", str(running.port))
-        done = subprocess.run(["sh", "-c", command], capture_output=True, timeout=60)
-        assert done.stdout.decode().split("\r\n") == [*expected, ""], done.stdout
-    (commands,) = [block for block in blocks(text, "") if "--cluster-listen" in block]
-    cluster(commands, nodes_session)
-    print("the README's examples work", flush=True)
-
-
-def cluster(commands, session):
-    """Three nodes by the README's three commands, then what it shows of them."""
-    binary = binary_from_arguments()
-
-    def placed(words):
-        for written in re.findall(r"\b(?:1121\d|700\d)\b", commands):
-            if written not in ports:
-                ports[written] = str(free_port())
-        words = re.sub(r"\b(?:1121\d|700\d)\b", lambda found: ports[found[0]], words)
-        return re.sub(r"^ringlane\b", binary, words)
-
-    ports, nodes = {}, []
+def serves_reads(port):
     try:
-        for command in commands.splitlines():
-            words = ["exec", *placed(command).split(), "-m", "64", "-t", "1"]
-            nodes.append(subprocess.Popen(["sh", "-c", " ".join(words)], stderr=subprocess.DEVNULL))
-            time.sleep(3)
-        for part in re.split(r"^\$ ", session, flags=re.MULTILINE)[1:]:
-            command, *expected = part.splitlines()
-            # Through its input, so that `pgrep -f` does not find the shell.
-            done = subprocess.run(
-                ["sh"], input=placed(command).encode(), capture_output=True, timeout=60
-            )
-            assert done.returncode == 0, (command, done)
-            if expected:
-                assert done.stdout.decode().split("\r\n") == [*expected, ""], (command, done)
-    finally:
-        for node in nodes:
-            node.kill()
-            node.wait()
+        with socket.create_connection(("127.0.0.1", port), timeout=10) as connection:
+            connection.sendall(b"get ready\r\n")
+            return connection.recv(100) == b"END\r\n"
+    except OSError:
+        return False
 
 
-main()
+class Page:
+    """The examples of one page, with their own directory, ports and servers."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.ports = {}
+        self.servers = []
+        self.checks = 0
+
+    def localise(self, text):
+        text = text.replace("/var/lib/ringlane", self.directory)
+        return re.sub(
+            r"\b(?:1121\d|700\d|6379|8080|9150)\b",
+            lambda found: self.ports.setdefault(found[0], str(free_port())),
+            text,
+        )
+
+    def run(self, command):
+        done = subprocess.run(
+            command, cwd=self.directory, capture_output=True, timeout=60, check=False
+        )
+        assert done.returncode == 0, done
+        self.checks += 1
+        return done.stdout.decode().replace("\r\n", "\n").rstrip("\n")
+
+    def running(self):
+        return [server for server in self.servers if server.poll() is None]
+
+    def sh(self, text):
+        ports = []
+        for line in text.replace("cargo run --release --", "ringlane &").splitlines():
+            if not re.match(r"ringlane .*&", line):
+                continue
+            flags = line.removeprefix("ringlane").replace("&", "")
+            flags = self.localise(flags if "--port " in flags else f"{flags} --port 11211")
+            ports.append(int(re.search(r"--port (\d+)", flags)[1]))
+            command = ["sh", "-c", f"exec {BINARY} {flags}"]
+            self.servers.append(subprocess.Popen(command, cwd=self.directory))
+        wait_until(lambda: all(map(serves_reads, ports)), f"ports {ports} serve reads")
+
+    def console(self, text):
+        for part in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]:
+            command, _, expected = part.rstrip("\n").partition("\n")
+            if command.startswith("ringlane "):
+                command = f"{BINARY} {command.removeprefix('ringlane ')} --address 127.0.0.1:11211"
+            before = len(self.running())
+            output = self.run(["sh", "-c", self.localise(command)])
+            pattern = ".*".join(map(re.escape, expected.split("...")))
+            assert re.fullmatch(pattern, output), (command, output)
+            if command.startswith("kill "):
+                wait_until(lambda before=before: len(self.running()) < before, "a server exits")
+
+    def python(self, text):
+        output = self.run([sys.executable, "-c", self.localise(text)])
+        assert output.splitlines() == re.findall(r"# prints (.*)", text), output
+
+    def toml(self, text):
+        name = re.match(r"# (\w+\.toml)\n", text)[1]
+        Path(self.directory, name).write_text(self.localise(text))
+        if name == "ringlane.toml":
+            self.run(["sh", "-c", f"{BINARY} check --config {name}"])
+
+
+def run_page(name):
+    markdown = (ROOT / name).read_text()
+    blocks = re.findall(r"^```(\w*)\n(.*?)^```$", markdown, re.MULTILINE | re.DOTALL)
+    with tempfile.TemporaryDirectory() as directory:
+        page = Page(directory)
+        runners = {"sh": page.sh, "console": page.console, "python": page.python, "toml": page.toml}
+        try:
+            for language, group in itertools.groupby(blocks, key=lambda block: block[0]):
+                if language in runners:
+                    runners[language]("".join(text for _, text in group))
+        finally:
+            for server in page.servers:
+                server.kill()
+                server.wait()
+    assert page.checks > 0, f"{name} has no example to run"
+    print(f"{name}: {page.checks} examples work", flush=True)
+
+
+for name in PAGES:
+    run_page(name)

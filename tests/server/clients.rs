@@ -158,7 +158,7 @@ fn clients_of_every_protocol_log_in() {
 }
 
 #[test]
-fn the_readmes_examples_work() {
+fn the_examples_of_the_readme_and_the_manual_work() {
     run("readme.py");
 }
 
