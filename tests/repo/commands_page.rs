@@ -1,81 +1,143 @@
-//! `docs/commands.md` lists what the tables of commands hold. `RINGLANE_RENEW=1` writes it anew.
+//! Generates `docs/reference/commands.md` from the server's command tables and checks that the page
+//! is current. `RINGLANE_RENEW=1` rewrites it.
+
+mod redis_differences;
 
 use std::fmt::Write;
 
 use ringlane_protocol::MEMCACHED_COMMANDS;
 use ringlane_protocol::compact::OPCODES;
 use ringlane_protocol::resp::RespCommand;
-use ringlane_types::command::{Access, CommandSpec, Gather};
+use ringlane_types::command::{Access, Categories, CommandSpec};
 
-const PAGE: &str = "docs/commands.md";
+const PAGE: &str = "docs/reference/commands.md";
+const RENEW: &str = "RINGLANE_RENEW=1 cargo test --test repo commands_page";
 
-const HEAD: &str = "\
+/// Commands of Redis 7.0 that are not implemented, as lines of `reason: NAME NAME...`.
+const UNSUPPORTED: &str = include_str!("../data/redis_missing_commands.txt");
+
+const INTRODUCTION: &str = "\
 # Commands
 
-Every command of every protocol, from the tables that the server itself uses. `tests/repo/commands_page.rs`
-compares this page with them, and writes it anew with `RINGLANE_RENEW=1 cargo test --test repo commands_page`.
+This page lists the commands of [Redis](#redis-commands), [memcached](#memcached-commands) and the
+[compact protocol](#compact-protocol-commands). [Permissions](../security.md#users) refer to the
+categories in the last column.
 
-*Access* says what a command does to its keys, and so how it is replicated: a *read* is answered by a read
-quorum, an *overwrite* goes to a write quorum as it is, a *write* is computed from what a quorum holds.
-Where options can ask for more, the most that they can ask for stands behind it: `mg` is a read, and a
-write with the flags that give a new deadline or create the item; storing is a write if it depends on a
-CAS token.
-*Categories* are what permissions are given for. A request of [HTTP](http.md) counts as a command of memcached.
+In a cluster, a read needs a read quorum. Most writes depend on the current value, so they read a
+quorum before they write one. These commands skip the read, unless an option makes them conditional:
 ";
 
-fn access(spec: &CommandSpec) -> String {
-    let name = |access| match access {
-        Access::None => "",
-        Access::Read => "read",
-        Access::Write => "write",
-        Access::Overwrite => "overwrite",
-    };
-    match spec.access == spec.access_max {
-        true => name(spec.access).to_owned(),
-        false => format!("{}, at most {}", name(spec.access), name(spec.access_max)),
+const REDIS_INTRODUCTION: &str = "
+## Redis commands
+
+Text after the first sentence describes a difference from Redis 7. The
+[general differences and limits](redis.md) also apply. Commands with subcommands also have `HELP`.
+";
+
+const UNSUPPORTED_TAIL: &str = "
+Subcommands without a row are also unsupported, such as `ACL GETUSER`, `ACL GENPASS`,
+`COMMAND GETKEYSANDFLAGS` and `MEMORY PURGE`. So are `SENTINEL`, module commands, and the later
+additions `WAITAOF`, `MSETEX`, `DELEX`, `HGETEX`, `HSETEX`, `HGETDEL` and `COMMANDLOG`.
+";
+
+/// The sections of Redis commands. A command belongs to the first one whose category it has.
+const SECTIONS: [(&str, Categories); 14] = [
+    ("Strings", Categories::STRING),
+    ("Keys", Categories::KEYSPACE),
+    ("Lists", Categories::LIST),
+    ("Sets", Categories::SET),
+    ("Hashes", Categories::HASH),
+    ("Sorted sets", Categories::SORTED_SET),
+    ("Streams", Categories::STREAM),
+    ("Bitmaps", Categories::BITMAP),
+    ("HyperLogLog", Categories::HYPERLOGLOG),
+    ("Geospatial", Categories::GEO),
+    ("Pub/sub", Categories::PUBSUB),
+    ("Transactions", Categories::TRANSACTION),
+    ("Scripting", Categories::SCRIPTING),
+    ("Connections", Categories::CONNECTION),
+];
+/// The section of commands that have none of these categories.
+const LAST_SECTION: &str = "Server";
+
+/// The section of a top-level command, judged by its first subcommand if it has any.
+fn section(command: RespCommand) -> &'static str {
+    let categories = command.subcommands().next().unwrap_or(command).spec().command.categories;
+    let found = SECTIONS.iter().find(|(_, category)| categories.contain(*category));
+    found.map_or(LAST_SECTION, |(title, _)| title)
+}
+
+fn unsupported() -> impl Iterator<Item = (&'static str, &'static str)> {
+    UNSUPPORTED.lines().map(|line| line.rsplit_once(": ").expect("a reason and names"))
+}
+
+fn table<'s>(page: &mut String, rows: impl Iterator<Item = (&'s CommandSpec, &'s str)>) {
+    *page += "\nCommand | Description | Categories\n--- | --- | ---\n";
+    for (spec, difference) in rows {
+        let usage = format!("{} {}", spec.name.replace('|', " "), spec.arguments);
+        let usage = usage.trim().replace('|', "\\|");
+        let description = format!("{} {difference}", spec.summary);
+        let categories = spec.categories.names().collect::<Vec<_>>().join(" ");
+        let _ = writeln!(page, "`{usage}` | {} | {categories}", description.trim());
     }
 }
 
-fn table<'s>(page: &mut String, title: &str, specs: impl Iterator<Item = &'s CommandSpec>) {
-    let _ = writeln!(page, "\n## {title}\n");
-    let _ = writeln!(page, "| command | does | access | answer for several keys | categories |");
-    let _ = writeln!(page, "| --- | --- | --- | --- | --- |");
-    for spec in specs {
-        let name = spec.name.replace('|', " ");
-        let usage = format!("{name} {}", spec.arguments).trim().replace('|', "\\|");
-        let gather = match spec.gather {
-            _ if !spec.keys.are_many() => "",
-            Gather::Each => "one each",
-            Gather::Sum => "their sum",
-            Gather::List => "a list",
-            Gather::All => "one for all",
-        };
-        let categories: Vec<_> = spec.categories.names().collect();
-        let (summary, categories) = (spec.summary, categories.join(" "));
-        let _ = writeln!(
-            page,
-            "| `{usage}` | {summary} | {} | {gather} | {categories} |",
-            access(spec)
-        );
+fn redis_sections(page: &mut String) {
+    *page += REDIS_INTRODUCTION;
+    for title in SECTIONS.map(|(title, _)| title).into_iter().chain([LAST_SECTION]) {
+        let _ = writeln!(page, "\n### {title}");
+        let rows = RespCommand::ALL
+            .iter()
+            .filter(|command| !command.is_subcommand() && section(**command) == title)
+            .flat_map(|&parent| std::iter::once(parent).chain(parent.subcommands()))
+            .map(|command| (&command.spec().command, redis_differences::difference(command)))
+            .filter(|(spec, _)| !spec.name.ends_with("|HELP"));
+        table(page, rows);
     }
+    *page += "\n### Unsupported commands\n\nCommands | Reason\n--- | ---\n";
+    for (reason, names) in unsupported() {
+        let _ = writeln!(page, "`{}` | {reason}", names.replace(' ', "`, `"));
+    }
+    *page += UNSUPPORTED_TAIL;
+}
+
+fn page() -> String {
+    let mut page = format!("<!-- Generated by: {RENEW} -->\n\n{INTRODUCTION}");
+    let compact = || OPCODES.iter().map(|spec| &spec.command);
+    let redis = RespCommand::ALL.iter().map(|command| &command.spec().command);
+    let mut overwrites: Vec<_> = (redis.chain(MEMCACHED_COMMANDS).chain(compact()))
+        .filter(|spec| spec.access == Access::Overwrite)
+        .map(|spec| spec.name)
+        .collect();
+    overwrites.sort_unstable();
+    overwrites.dedup();
+    let _ = writeln!(page, "`{}`.", overwrites.join("`, `"));
+
+    redis_sections(&mut page);
+    page += "\n## memcached commands\n\n\
+             The text, meta and binary protocols share these commands, and \
+             [HTTP requests](http.md) count as them.\n";
+    table(&mut page, MEMCACHED_COMMANDS.iter().map(|spec| (spec, "")));
+    page += "\n## Compact protocol commands\n\nSee the [specification](protocol.md).\n";
+    table(&mut page, compact().map(|spec| (spec, "")));
+    page
 }
 
 #[test]
-fn the_page_of_commands_is_what_the_tables_say() {
-    let mut page = HEAD.to_owned();
-    table(&mut page, "memcached: text, meta and binary", MEMCACHED_COMMANDS.iter());
-    table(&mut page, "The compact binary protocol", OPCODES.iter().map(|spec| &spec.command));
-    let above = RespCommand::ALL.iter().filter(|command| !command.is_subcommand());
-    let resp = above.flat_map(|&above| std::iter::once(above).chain(above.subcommands()));
-    table(&mut page, "Redis' protocol", resp.map(|command| &command.spec().command));
+fn the_page_matches_the_command_tables() {
+    let page = page();
     if std::env::var_os("RINGLANE_RENEW").is_some() {
-        std::fs::write(PAGE, &page).expect("the page can be written");
+        std::fs::write(PAGE, &page).expect("the page is writable");
     }
-    let written = std::fs::read_to_string(PAGE).unwrap_or_default();
-    let differs = page.lines().zip(written.lines()).find(|(told, there)| told != there);
-    assert_eq!(
-        differs, None,
-        "renew {PAGE}: RINGLANE_RENEW=1 cargo test --test repo commands_page"
-    );
-    assert_eq!(page.lines().count(), written.lines().count(), "renew {PAGE} as its head says");
+    let stored = std::fs::read_to_string(PAGE).unwrap_or_default();
+    let differs = page.lines().zip(stored.lines()).find(|(generated, stored)| generated != stored);
+    assert_eq!(differs, None, "{PAGE} is outdated: run {RENEW}");
+    assert_eq!(page.len(), stored.len(), "{PAGE} is outdated: run {RENEW}");
+}
+
+#[test]
+fn commands_listed_as_unsupported_do_not_exist() {
+    for name in unsupported().flat_map(|(_, names)| names.split(' ')) {
+        assert_eq!(RespCommand::named(name.as_bytes()), None, "{name} is implemented");
+    }
 }

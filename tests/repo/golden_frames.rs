@@ -1,6 +1,5 @@
-//! `docs/protocol.md` against the code: every golden frame in it is what the client writes and
-//! the server reads, and what the server answers and the client reads. The tables of commands,
-//! statuses and HELLO tags are compared row by row.
+//! Checks the compact protocol's specification against the code. Client and server must encode and
+//! decode every test vector, and the tables of commands, statuses and HELLO tags must match.
 //!
 //! Longer than 600 lines: one case per example of the document.
 
@@ -26,7 +25,8 @@ use ringlane_types::request::{
 };
 use ringlane_types::time::{Deadline, Instant};
 
-const DOCUMENT: &str = include_str!("../../docs/protocol.md");
+const DOCUMENT: &str = include_str!("../../docs/reference/protocol.md");
+const VECTORS: &str = include_str!("../../docs/reference/protocol-vectors.txt");
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
 /// What the server makes of one step of a golden frame, and the shard's or node's answer to it.
@@ -495,13 +495,12 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
     ]
 }
 
-/// The document's examples: title, bytes sent, bytes answered.
+/// The test vectors: title, bytes sent, bytes answered.
 fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
     let mut examples = Vec::new();
-    for block in DOCUMENT.split("```frames\n").skip(1) {
-        let (block, _) = block.split_once("```").expect("a fence that ends");
+    for block in VECTORS.split("\n# ").skip(1) {
         let mut lines = block.lines();
-        let title = lines.next().and_then(|line| line.strip_prefix("# ")).expect("a title");
+        let title = lines.next().expect("a title");
         let (mut sent, mut answered) = (Vec::new(), Vec::new());
         let mut into = &mut sent;
         for line in lines {

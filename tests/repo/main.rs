@@ -4,6 +4,5 @@
 mod commands_page;
 mod golden_frames;
 mod hardening;
-mod redis_page;
 mod tidy;
 mod tuning;
