@@ -4,5 +4,6 @@
 mod commands_page;
 mod golden_frames;
 mod hardening;
+mod manual;
 mod tidy;
 mod tuning;
