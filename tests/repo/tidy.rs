@@ -95,6 +95,7 @@ const TOP_LEVEL: [&str; 29] = [
     ".config",
     ".gitignore",
     "ARCHITECTURE.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "Cargo.lock",
     "Cargo.toml",
