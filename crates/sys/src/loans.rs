@@ -84,6 +84,7 @@ mod noted {
 }
 
 #[cfg(not(debug_assertions))]
+#[expect(missing_docs, reason = "the same functions as above, which do nothing")]
 mod unnoted {
     use super::Access;
 
