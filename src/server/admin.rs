@@ -41,7 +41,6 @@ mod errand;
 mod flush;
 mod keys;
 mod login;
-mod meanings;
 mod reports;
 mod settings;
 mod snapshot;

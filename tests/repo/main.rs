@@ -2,6 +2,7 @@
 //! of the protocol documentation, and the files in `tuning/`.
 
 mod commands_page;
+mod flags_page;
 mod golden_frames;
 mod hardening;
 mod manual;

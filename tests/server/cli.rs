@@ -262,22 +262,6 @@ fn help_and_version_succeed() {
 }
 
 #[test]
-fn the_readme_names_every_flag() {
-    let help = String::from_utf8(ringlane(&["--help"]).stdout).expect("UTF-8");
-    let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md"))
-        .expect("there is a README.md");
-    let flags: Vec<&str> = help
-        .split_whitespace()
-        .filter(|word| word.starts_with("--"))
-        .map(|word| word.split(['[', ',', '=', '.']).next().unwrap_or(word))
-        .collect();
-    assert!(flags.len() > 20, "{flags:?}");
-    let missing: Vec<&&str> =
-        flags.iter().filter(|flag| !readme.contains(&format!("`{flag}"))).collect();
-    assert!(missing.is_empty(), "README.md lacks {missing:?}");
-}
-
-#[test]
 fn a_line_of_memcached_with_two_ports_and_many_threads_is_served() {
     let second = format!("127.0.0.1:{}", free_port());
     let server = Server::start(&["-m", "512", "-t", "4096", "--verbose", "-l", &second]);

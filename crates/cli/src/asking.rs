@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::CliError;
 use super::dialling::{Dialling, PATIENCE, Stream};
-use super::values::{complaint, printable};
 pub(super) use resp::RedisAnswer;
+use ringlane_config::values::{complaint, printable};
 
 mod http;
 pub(super) mod resp;

@@ -31,16 +31,16 @@ impl<T: Read + Write> Stream for T {}
 /// What connecting takes besides an address.
 #[derive(Args, Debug)]
 pub(super) struct Dialling {
-    /// Use TLS, and trust the authorities in this PEM file
+    /// Use TLS, and trust the CAs in this PEM file
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// PEM file with a client certificate, where the node wants one
+    /// PEM file with a client certificate, if the node requires one
     #[arg(long, value_name = "FILE", requires = "tls_ca")]
     tls_cert: Option<PathBuf>,
     /// PEM file with its private key [default: the certificate's file]
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// File with a line USER:PASSWORD, for a node with users
+    /// File with a line USER:PASSWORD, if the node requires a login
     #[arg(long, value_name = "FILE")]
     login_file: Option<PathBuf>,
 }

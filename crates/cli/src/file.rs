@@ -3,9 +3,12 @@
 use std::fs;
 use std::path::Path;
 
+use ringlane_config::settings::{Setting, ValueForm};
+use ringlane_config::values::printable;
+use toml::de::{DeTable, DeValue};
+
 use super::CliError;
 use super::settings::Settings;
-use super::values::printable;
 
 /// Reads settings from the file at `path`. An unknown key is an error that names it.
 pub fn read(path: &Path) -> Result<Settings, CliError> {
@@ -20,37 +23,68 @@ pub fn read(path: &Path) -> Result<Settings, CliError> {
 
 /// Reads settings from the text of a file. An error starts with the line's number and text.
 fn parse(text: &str) -> Result<Settings, String> {
-    toml::from_str(text).map_err(|error| {
-        let message = error.message().lines().collect::<Vec<_>>().join(", ");
-        match error.span() {
-            None => format!(": {message}"),
-            Some(span) => {
-                let number = text[..span.start].matches('\n').count();
-                let line = text.lines().nth(number).unwrap_or_default().trim();
-                let line = printable(line);
-                format!(" line {}: `{line}` {}", number + 1, sentence(&message))
-            }
-        }
-    })
+    let at = |offset: usize, reason: &str| {
+        let number = text[..offset].matches('\n').count();
+        let line = printable(text.lines().nth(number).unwrap_or_default().trim());
+        format!(" line {}: `{line}` {reason}", number + 1)
+    };
+    let table = DeTable::parse(text).map_err(|error| match error.span() {
+        Some(span) => at(span.start, &predicate(error.message())),
+        None => format!(": {}", one_line(error.message())),
+    })?;
+    let mut settings = Settings::default();
+    for (key, value) in table.get_ref() {
+        let Some(setting) = Setting::named(key.get_ref()) else {
+            let key_name = printable(key.get_ref());
+            let fix = "keys are the long flag names that `ringlane --help` lists";
+            return Err(at(key.span().start, &format!("has the unknown key `{key_name}`: {fix}")));
+        };
+        let outcome = flag_value(setting.form(), value.get_ref());
+        let outcome = outcome.and_then(|text| settings.set(setting, &text));
+        outcome.map_err(|reason| at(value.span().start, &predicate(&reason)))?;
+    }
+    Ok(settings)
 }
 
-/// The TOML parser's message, phrased to follow the quoted line.
-fn sentence(message: &str) -> String {
-    if message.starts_with("is ") || message.starts_with("are ") {
-        return message.to_owned();
+/// A TOML value as it would be written after the flag. Array elements are joined with commas.
+fn flag_value(form: ValueForm, value: &DeValue<'_>) -> Result<String, String> {
+    use ValueForm as Form;
+    let mismatch = |expected| Err(format!("found {}, expected {expected}", value.type_str()));
+    match (form, value) {
+        (Form::Switch, DeValue::Boolean(is_on)) => Ok(is_on.to_string()),
+        (Form::Switch, _) => mismatch("a boolean"),
+        (Form::String | Form::Path, DeValue::String(text)) => Ok(text.to_string()),
+        (Form::String | Form::Path, _) => mismatch("a string"),
+        (_, DeValue::Integer(number)) => i64::from_str_radix(number.as_str(), number.radix())
+            .map(|number| number.to_string())
+            .map_err(|_| "the integer exceeds 64 bits".into()),
+        (Form::Integer | Form::Repeated, _) => mismatch("an integer"),
+        (_, DeValue::String(text)) => Ok(text.to_string()),
+        (_, DeValue::Array(elements)) => {
+            let texts = elements.iter().map(|element| flag_value(form, element.get_ref()));
+            Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        _ => mismatch("a string, a number or a list of these"),
     }
-    match message.strip_prefix("unknown field ") {
-        Some(rest) => format!(
-            "has the unknown key {}: keys are the long flag names that `ringlane --help` lists",
-            rest.split(", expected").next().unwrap_or(rest),
-        ),
-        None => format!("is not valid: {message}"),
+}
+
+/// An error message, phrased to follow the quoted line.
+fn predicate(message: &str) -> String {
+    let message = one_line(message);
+    match message.starts_with("is ") || message.starts_with("are ") {
+        true => message,
+        false => format!("is not valid: {message}"),
     }
+}
+
+fn one_line(message: &str) -> String {
+    message.lines().collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringlane_config::settings::{SettingDefault, SettingValue};
     use std::os::unix::fs::PermissionsExt;
 
     const EVERYTHING: &str = r#"
@@ -195,17 +229,36 @@ mod tests {
             parse(&EVERYTHING.replace("KEY", &key.display().to_string())).expect("a valid file");
         assert_eq!(file.clone().or(Settings::default()), file);
         assert_eq!(Settings::default().or(file.clone()), file);
-        // A field that is still unset means a key that is read but not stored.
-        assert!(!format!("{file:?}").contains(": None"), "{file:?}");
+        for setting in Setting::all() {
+            // The next test covers a setting with a literal default.
+            let has_default = matches!(setting.default, SettingDefault::Value(_));
+            let is_stored = file.has(setting.name);
+            assert_eq!(is_stored, EVERYTHING.contains(&format!(" {} = ", setting.name)));
+            assert!(is_stored || has_default, "the example lacks {}", setting.name);
+        }
         let _ = fs::remove_file(key);
+    }
+
+    #[test]
+    fn every_default_reads_the_same_in_the_file_and_as_a_flag() {
+        for setting in Setting::all() {
+            let (name, SettingDefault::Value(value)) = (setting.name, setting.default) else {
+                continue;
+            };
+            let line = match setting.form() {
+                ValueForm::Switch | ValueForm::Integer => format!("{name} = {value}"),
+                _ => format!("{name} = \"{value}\""),
+            };
+            assert_eq!(parse(&line), Ok(Settings::of(&format!("--{name}={value}"))));
+        }
     }
 
     #[test]
     fn values_read_the_same_as_on_the_command_line() {
         let file = parse("memory = 64\ncpus = \"2-3\"\nlisten = \"127.0.0.1\"").expect("valid");
-        assert_eq!(file.memory.map(|m| m.0), Some(64 << 20));
-        assert_eq!(file.cpus.map(|c| c.0), Some(vec![2, 3]));
-        assert_eq!(file.listen.map(|l| l.len()), Some(1));
+        assert_eq!(file.clone().take("memory"), [SettingValue::new(64u64 << 20)]);
+        assert_eq!(file.inputs().cpus, Some(vec![2, 3]));
+        assert_eq!(file.inputs().listen.map(|l| l.len()), Some(1));
     }
 
     #[test]
@@ -223,6 +276,9 @@ mod tests {
         assert!(negative.contains("`cores = -1` is out of range: use a number"), "{negative}");
         assert!(complaint("port").contains("line 1"));
         assert!(complaint("disable-cas = 3").contains("line 1"));
+        assert!(complaint("lfu-log-factor = \"3\"").contains("found string, expected an integer"));
+        assert!(complaint("zone = 3").contains("found integer, expected a string"));
+        assert!(complaint("threads = 3").contains("unknown key `threads`"));
         assert!(complaint("[cluster]\nport = 1").contains("unknown key `cluster`"));
     }
 }

@@ -13,7 +13,7 @@ use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use super::CliError;
 use super::asking::Port;
 use super::dialling::Dialling;
-use super::values::{UnitDuration, complaint};
+use ringlane_config::values::{UnitDuration, complaint};
 
 mod all_nodes;
 mod distribution;
@@ -25,9 +25,9 @@ mod watching;
 /// The subcommands of `ringlane cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Inquiry {
-    /// Show the members and the traffic between them
+    /// Show the membership and the traffic between nodes
     Status(Target),
-    /// Show for each key its point on the ring and its replicas in preference order
+    /// Show each key's point on the ring and its replicas in preference order
     Ring {
         #[command(flatten)]
         target: Target,
@@ -37,31 +37,31 @@ pub enum Inquiry {
     },
     /// Show how evenly keys, items and bytes are spread over the nodes
     Distribution(Target),
-    /// Show the keys that clients ask for very often, through all nodes together
+    /// Show the most requested keys across all nodes
     Hotkeys(Target),
-    /// Show the members again and again, and what this node does per second, until interrupted
+    /// Show the membership and this node's rates repeatedly, until interrupted
     Watch {
         #[command(flatten)]
         target: Target,
-        /// How often
+        /// The refresh interval
         #[arg(long, value_name = "DURATION", default_value = "1s")]
         every: UnitDuration,
     },
-    /// Have a node hand its items over, however long that takes, and then end
+    /// Hand a node's items over to the other nodes, without a timeout, and then stop it
     Drain(steering::NodeOrder),
-    /// Take a dead node off the roster now, rather than after --forget-after
+    /// Remove a dead node from the membership now, rather than after --forget-after
     Forget(steering::NodeOrder),
-    /// Make a node the first replica of all its keys, until it is restarted or another is promoted
+    /// Make a node the first replica of all its keys, until it restarts or another is promoted
     Promote(steering::NodeOrder),
-    /// Change a node's share of the keys until it is restarted
+    /// Change a node's share of the keys until it restarts
     Reweight {
         #[command(flatten)]
         order: steering::NodeOrder,
-        /// Its weight, 1 to 100
+        /// The new weight, 1 to 100
         #[arg(value_name = "WEIGHT")]
         weight: u32,
     },
-    /// Have all nodes change to the key that is now in their key files, without a restart
+    /// Switch all nodes to the key that is now in their key files, without a restart
     RotateKey(rotation::Rotation),
 }
 
@@ -71,7 +71,8 @@ pub struct Target {
     /// Client address of a node of the cluster
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
     address: String,
-    /// Ask the node's admin port instead; `distribution` and `hotkeys` need those of all nodes, separated by commas
+    /// Use the node's admin port instead; `distribution` and `hotkeys` need the comma-separated
+    /// admin addresses of all nodes
     #[arg(long, value_name = "ADDR:PORT")]
     admin: Option<String>,
     #[command(flatten)]

@@ -1,24 +1,26 @@
 //! The file with the cluster's key (`--cluster-key-file`).
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 
 use ringlane_cluster::keys::AuthKey;
 use ringlane_sys::secret_file;
 
-/// The key in a file, read during parsing so that an error names the setting.
+/// The key in a file, read during parsing so that an error names the flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFile {
-    /// The file.
-    pub path: PathBuf,
-    /// Its key.
+    /// The key.
     pub key: AuthKey,
 }
 
 impl FromStr for KeyFile {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let secret = secret_file::read_key(Path::new(text))?;
-        Ok(Self { path: text.into(), key: AuthKey::from_file_contents(&secret) })
+        Ok(Self { key: read_key(Path::new(text))? })
     }
+}
+
+/// Reads the key in a file.
+pub fn read_key(path: &Path) -> Result<AuthKey, String> {
+    Ok(AuthKey::from_file_contents(&secret_file::read_key(path)?))
 }

@@ -11,15 +11,14 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use ringlane_config::values;
 use ringlane_sys::host::HostFacts;
 
 mod asking;
-mod cluster;
-mod declaration;
 mod dialling;
 mod file;
+mod hash_password;
 mod inquire;
-mod journal;
 mod key_file;
 mod memcached;
 mod operate;
@@ -27,11 +26,7 @@ mod reread;
 pub mod resolve;
 pub mod settings;
 mod snapshots;
-mod tls;
 mod transfer;
-mod users_file;
-mod values;
-mod warm;
 
 use memcached::{MemcachedFlags, REFUSED};
 pub use reread::ConfigFile;
@@ -67,10 +62,10 @@ impl std::error::Error for CliError {}
 #[command(
     name = "ringlane",
     version,
-    about = "A distributed in-memory cache server, compatible with memcached clients.",
+    about = "A distributed in-memory cache server for the Redis and memcached protocols.",
     after_help = format!(
-        "These can change while the server runs, by the admin port and, but for the quorums, by SIGHUP or \
-         CONFIG SET: {}. All others need a restart.",
+        "These settings can change at runtime, through the admin port or (except for the quorums) \
+         SIGHUP and CONFIG SET: {}. All others need a restart.",
         ringlane_config::live::names()
     ),
     args_conflicts_with_subcommands = true,
@@ -91,22 +86,22 @@ enum CliCommand {
     /// Run the server (the default).
     #[command(args_override_self = true, allow_negative_numbers = true)]
     Serve(Flags),
-    /// Print the effective settings and what this host lacks; exit code 1 if the server would fail.
+    /// Print the effective settings and check the host; exit code 1 if a requirement is not met.
     #[command(args_override_self = true, allow_negative_numbers = true)]
     Check(Flags),
-    /// Show the cluster of a running node, or change it.
+    /// Inspect or administer the cluster of a running node.
     #[command(subcommand)]
     Cluster(inquire::Inquiry),
     /// Take, list, verify, inspect, merge or import snapshots.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
-    /// Fill a running node from a peer, an RDB file or a list of keys; what it has stays.
+    /// Load a running node from a peer, an RDB file or a list of keys; existing keys are kept.
     Warm(Box<transfer::warming::WarmArguments>),
-    /// Read a password from standard input and print its hash, for a TOML file of users.
+    /// Hash a password from standard input, for a TOML users file.
     HashPassword,
     #[command(flatten)]
     Operate(operate::NodeOperation),
-    /// Print the script that completes commands and flags in a shell.
+    /// Print a shell completion script.
     Completions {
         /// The shell
         shell: clap_complete::Shell,
@@ -115,7 +110,7 @@ enum CliCommand {
 
 #[derive(Debug, Args)]
 struct Flags {
-    /// Read settings from a TOML file whose keys are long flag names; flags win.
+    /// Read settings from a TOML file whose keys are the long flag names; flags take precedence.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -135,7 +130,9 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         None => (cli.flags, false),
         Some(CliCommand::Serve(flags)) => (flags, false),
         Some(CliCommand::Check(flags)) => (flags, true),
-        Some(CliCommand::HashPassword) => return users_file::hash_of_input().map(Command::Print),
+        Some(CliCommand::HashPassword) => {
+            return hash_password::hash_of_input().map(Command::Print);
+        }
         Some(CliCommand::Operate(operation)) => return operation.perform().map(Command::Exit),
         Some(CliCommand::Completions { shell }) => return Ok(Command::Print(completions(shell))),
         Some(CliCommand::Snapshot(command)) => return snapshots::run(&command).map(Command::Print),
@@ -251,6 +248,9 @@ fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliEr
 
 #[cfg(test)]
 mod tests {
+    use ringlane_config::settings::SettingValue;
+    use ringlane_shard::Eviction;
+
     use super::*;
 
     fn parse(line: &str) -> Result<Settings, CliError> {
@@ -288,16 +288,16 @@ mod tests {
                     --unix-socket /tmp/r.sock --unix-mode 770";
         let (short, long) = (parse(line), parse(long));
         let mut short = short.expect("the short flags");
-        assert_eq!(short.disable_evictions.take(), Some(true));
+        assert_eq!(short.take("disable-evictions"), [SettingValue::new(true)]);
         let mut long = long.expect("the long flags");
-        assert_eq!(long.eviction.take().map(|e| e.0.name()), Some("none"));
+        assert_eq!(long.take("eviction"), [SettingValue::new(Eviction::None)]);
         assert_eq!(short, long);
     }
 
     #[test]
     fn short_flags_may_be_run_together_and_carry_their_value() {
         let settings = parse("-CFm64 -p11299").expect("valid");
-        assert_eq!(settings.disable_cas, Some(true));
+        assert_eq!(settings.clone().take("disable-cas"), [SettingValue::new(true)]);
         assert_eq!(settings, parse("-C -F -m 64 -p 11299").expect("valid"));
     }
 

@@ -7,13 +7,11 @@
 
 use std::mem;
 use std::str::FromStr;
-use std::time::Duration;
 
 use clap::Args;
-use ringlane_config::tls::TlsVersions;
+use ringlane_config::values::PositiveNumber;
 
-use super::settings::Settings;
-use super::values::{ClientAuthMode, PositiveNumber, Seconds, TlsVersionList, UdpOff};
+use super::settings::{Settings, row};
 
 /// Flags accepted for compatibility with memcached.
 #[derive(Args, Debug)]
@@ -52,21 +50,33 @@ impl MemcachedFlags {
         if self.least_chunk.is_some() {
             idle.push("-n".to_owned());
         }
-        let has_authority = settings.tls_ca.is_some();
+        let has_authority = settings.has("tls-ca");
         for option in self.extended.iter().flatten() {
             match option {
-                ExtendedOption::Setting(given) => {
-                    *settings = mem::take(settings).or(*given.clone())
-                }
+                ExtendedOption::Setting(given) => *settings = mem::take(settings).or(given.clone()),
                 ExtendedOption::WithoutEffect(name) => idle.push(format!("-o {name}")),
             }
         }
         // Unlike `--tls-ca`, memcached's `ssl_ca_cert` by itself asks no client for a certificate.
-        if settings.tls_ca.is_some() && !has_authority {
-            settings.tls_client_auth.get_or_insert(ClientAuthMode::None);
+        if settings.has("tls-ca") && !has_authority && !settings.has("tls-client-auth") {
+            settings.set(row("tls-client-auth"), "none").expect("none is a mode");
         }
         (!idle.is_empty())
             .then(|| format!("memcached tuning options without effect here: {}", idle.join(", ")))
+    }
+}
+
+/// memcached's UDP port, which must be 0.
+#[derive(Clone, Copy, Debug)]
+pub struct UdpOff;
+
+impl FromStr for UdpOff {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            Ok(0u16) => Ok(Self),
+            _ => Err("is not supported: there is no UDP; use 0 or omit the flag".into()),
+        }
     }
 }
 
@@ -102,10 +112,10 @@ impl FromStr for EveryProtocol {
 }
 
 /// One of memcached's extended options.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum ExtendedOption {
     /// One that is a setting here, too.
-    Setting(Box<Settings>),
+    Setting(Settings),
     /// Name of an option that tunes something that works differently here.
     WithoutEffect(&'static str),
 }
@@ -163,36 +173,38 @@ impl FromStr for ExtendedOption {
         };
         match WITHOUT_EFFECT.into_iter().find(|known| *known == name) {
             Some(name) => Ok(Self::WithoutEffect(name)),
-            None => Ok(Self::Setting(Box::new(setting(name, value.unwrap_or_default())?))),
+            None => Ok(Self::Setting(setting(name, value.unwrap_or_default())?)),
         }
     }
 }
 
 /// What an extended option says, in the settings of this server.
-fn setting(name: &str, value: &str) -> Result<Settings, &'static str> {
+fn setting(name: &str, value: &str) -> Result<Settings, String> {
     let mut given = Settings::default();
-    match (name, value) {
+    let (own, value) = match (name, value) {
         ("idle_timeout", _) => match value.parse::<u32>() {
-            Ok(0) => {}
-            Ok(seconds) => given.idle_timeout = Some(Seconds(Duration::from_secs(seconds.into()))),
-            Err(_) => return Err("needs a number of seconds, as in idle_timeout=60"),
+            Ok(0) => return Ok(given),
+            Ok(_) => ("idle-timeout", value),
+            Err(_) => return Err("needs a number of seconds, as in idle_timeout=60".into()),
         },
         ("ssl_chain_cert" | "ssl_key" | "ssl_ca_cert", "") => {
-            return Err("needs a file: add =FILE");
+            return Err("needs a file: add =FILE".into());
         }
-        ("ssl_chain_cert", _) => given.tls_cert = Some(vec![value.into()]),
-        ("ssl_key", _) => given.tls_key = Some(vec![value.into()]),
-        ("ssl_ca_cert", _) => given.tls_ca = Some(value.into()),
-        ("ssl_verify_mode", "0") => given.tls_client_auth = Some(ClientAuthMode::None),
-        ("ssl_verify_mode", "1") => given.tls_client_auth = Some(ClientAuthMode::Optional),
-        ("ssl_verify_mode", "2" | "3") => given.tls_client_auth = Some(ClientAuthMode::Required),
-        ("ssl_verify_mode", _) => return Err("is not a mode: use 0 to 3"),
-        ("ssl_min_version", "2") | ("ssl_keyformat", "1" | "PEM") => {}
-        ("ssl_min_version", "3") => given.tls_protocols = Some(TlsVersionList(TlsVersions::Only13)),
-        ("ssl_min_version", _) => return Err("is not supported: use 2 for TLS 1.2 or 3 for 1.3"),
-        _ => return Err("is not a supported extended option: omit it"),
-    }
-    Ok(given)
+        ("ssl_chain_cert", _) => ("tls-cert", value),
+        ("ssl_key", _) => ("tls-key", value),
+        ("ssl_ca_cert", _) => ("tls-ca", value),
+        ("ssl_verify_mode", "0") => ("tls-client-auth", "none"),
+        ("ssl_verify_mode", "1") => ("tls-client-auth", "optional"),
+        ("ssl_verify_mode", "2" | "3") => ("tls-client-auth", "required"),
+        ("ssl_verify_mode", _) => return Err("is not a mode: use 0 to 3".into()),
+        ("ssl_min_version", "2") | ("ssl_keyformat", "1" | "PEM") => return Ok(given),
+        ("ssl_min_version", "3") => ("tls-protocols", "1.3"),
+        ("ssl_min_version", _) => {
+            return Err("is not supported: use 2 for TLS 1.2 or 3 for 1.3".into());
+        }
+        _ => return Err("is not a supported extended option: omit it".into()),
+    };
+    given.set(row(own), value).map(|()| given)
 }
 
 /// memcached's flags that this server does not support, with what to do instead.
@@ -241,12 +253,12 @@ mod tests {
     fn the_idle_timeout_among_the_extended_options_counts_unless_the_flag_is_given() {
         let mut settings = Settings::default();
         assert_eq!(parse("-o idle_timeout=3").expect("valid").apply(&mut settings), None);
-        assert_eq!(settings.idle_timeout, Some(Seconds(Duration::from_secs(3))));
+        assert_eq!(settings, Settings::of("--idle-timeout 3"));
         parse("-o idle_timeout=9").expect("valid").apply(&mut settings);
-        assert_eq!(settings.idle_timeout, Some(Seconds(Duration::from_secs(3))));
+        assert_eq!(settings, Settings::of("--idle-timeout 3"));
         let mut settings = Settings::default();
         parse("-o idle_timeout=0").expect("valid").apply(&mut settings);
-        assert_eq!(settings.idle_timeout, None);
+        assert!(!settings.has("idle-timeout"));
     }
 
     #[test]

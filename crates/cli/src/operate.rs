@@ -26,31 +26,32 @@ mod units;
 /// What may be asked of a node.
 #[derive(Debug, Subcommand)]
 pub enum NodeOperation {
-    /// Show what a running node does, again and again, in the whole terminal.
+    /// Show a live full-screen dashboard of a running node.
     Top(top::TopArguments),
     /// Print statistics of a running node.
     Stats {
-        /// Such as settings, items, slabs, memory, prefixes, rates, conns, cores, commands, latency or cluster
+        /// The topic, such as settings, items, slabs, memory, prefixes, rates, conns, cores,
+        /// commands, latency or cluster
         #[arg(default_value = "general")]
         topic: String,
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// Print the latest calls that took long, and where their time went.
+    /// Print the slow log, with a breakdown of the time of each command.
     Slowlog(NodeArguments),
-    /// Print what clients do, as it happens, until interrupted.
+    /// Stream the requests of clients until interrupted.
     Monitor(monitor::MonitorArguments),
     /// Print the largest keys of a node.
     Bigkeys(NodeArguments),
-    /// Print the keys that clients of a node ask for very often.
+    /// Print the most requested keys of a node.
     Hotkeys(NodeArguments),
-    /// Print the value of a key; exit code 2 if there is none.
+    /// Print the value of a key; exit code 2 if the key does not exist.
     Get(items::KeyArguments),
     /// Store a value under a key.
     Set(items::SetArguments),
-    /// Delete a key; exit code 2 if there was none.
+    /// Delete a key; exit code 2 if the key does not exist.
     Delete(items::KeyArguments),
-    /// Print the seconds until a key expires; exit code 2 if there is none.
+    /// Print the TTL of a key in seconds; exit code 2 if the key does not exist.
     Ttl(items::KeyArguments),
     /// List the keys that a node holds.
     Keys(items::ListArguments),
@@ -65,7 +66,7 @@ pub struct NodeArguments {
     /// Client address of the node, or the path of its unix socket
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
     address: String,
-    /// Ask the node's admin port instead
+    /// Use the node's admin port instead
     #[arg(long, value_name = "ADDR:PORT", conflicts_with = "address")]
     admin: Option<String>,
     #[command(flatten)]

@@ -30,20 +30,6 @@ impl ConfigFile {
     }
 }
 
-/// The keys whose values differ now. Users and keys are followed by other means, so only their paths count.
-fn changed_keys(before: &Settings, now: &Settings) -> Vec<String> {
-    let users = |it: &Settings| it.auth_file.as_ref().map(|file| file.0.path.clone());
-    let key = |it: &Settings| it.cluster_key_file.as_ref().map(|file| file.path.clone());
-    let mut keys = now.differences(before);
-    keys.retain(|name| match name.as_str() {
-        "auth-file" => users(now) != users(before),
-        "cluster-key-file" => key(now) != key(before),
-        _ => true,
-    });
-    keys.extend((now.verbose != before.verbose).then(|| "verbose".into()));
-    keys
-}
-
 impl SettingsFile for ConfigFile {
     fn read_again(
         &mut self,
@@ -54,19 +40,17 @@ impl SettingsFile for ConfigFile {
         let resolved = resolve::resolve(now.clone(), &HostFacts::gather());
         let config = resolved.map_err(|error| format!("{shown}: {error}"))?.config;
         let mut changes = FileChanges::default();
-        let unlike_start = changed_keys(&self.started, &now);
-        for key in changed_keys(&self.accepted, &now) {
-            let name = match key.as_str() {
-                "disable-evictions" => "eviction",
-                "verbose" => "log",
-                name => name,
-            };
+        let unlike_start = self.started.differences(&now);
+        for changed in self.accepted.differences(&now) {
+            let name = changed.shorthand_for.unwrap_or(changed.name);
             let assignment = |setting: &LiveSetting| -> Option<Assignment> {
                 Some((setting.name.into(), setting.value(&config)?))
             };
             match LiveSetting::named(name).filter(|_| !is_agreed(name)).and_then(assignment) {
                 Some(assignment) => changes.live.push(assignment),
-                None if unlike_start.contains(&key) => changes.fixed.push(key),
+                None if unlike_start.iter().any(|it| it.name == changed.name) => {
+                    changes.fixed.push(changed.name.into())
+                }
                 None => {}
             }
         }

@@ -1,22 +1,29 @@
-//! Turns settings and host facts into one valid [`Config`]; pure, so every default is testable.
+//! The relations between settings, and the defaults that depend on the host.
+//!
+//! Pure, so every default is testable. [`Config::check`] has the rules that also apply to changes
+//! while the node runs.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use ringlane_config::describe;
-use ringlane_config::descriptors;
-use ringlane_config::notifications::Notifications;
+use ringlane_config::settings::{ConfigSection, OnlyPassword, SettingInputs, SettingValue};
+use ringlane_config::size::Size;
 use ringlane_config::tls::TlsConfig;
 use ringlane_config::{
-    AddressLimits, CONNECTION_MEMORY_BYTES, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
-    Config, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, PORT, Permissions, Queues, SlowLogConfig,
-    UnixSocket, size::Size,
+    AuthFile, CONNECTION_MEMORY_BYTES, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
+    ClusterConfig, Config, JournalConfig, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, MemoryPlace, PORT,
+    Queues, SnapshotConfig, UnixSocket, WarmConfig, describe, descriptors,
 };
-use ringlane_shard::{Eviction, LfuConfig, Thresholds};
+use ringlane_shard::Eviction;
 use ringlane_sys::host::HostFacts;
-use ringlane_types::key::Database;
+use ringlane_types::users::PASSWORD_BYTES_MAX;
 
-use super::settings::{Settings, take_given};
-use super::{CliError, cluster, tls, users_file};
+use super::CliError;
+use super::settings::Settings;
+
+mod cluster;
+#[cfg(test)]
+mod default_tests;
+mod tls;
 
 /// A configuration, and how the host changed the documented defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,173 +36,115 @@ pub struct Resolution {
 
 /// Completes `settings` from the defaults and the host, and checks the result.
 pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliError> {
-    let mut notes = Vec::new();
-    let (listen, port, further_addresses) = addresses(&settings, &mut notes)?;
-    let memory_bytes = match settings.memory {
-        Some(memory) => memory.0,
-        None => MEMORY_BYTES.min(host.memory_bytes / 4) >> 20 << 20,
-    };
-    let item_bytes_max = settings.max_item_size.map_or(1 << 20, |size| size.0);
-    let cpus = cpus(&settings, host, memory_bytes, item_bytes_max, &mut notes)?;
-    let mut config = Config {
-        listen,
-        port,
-        further_addresses,
-        redis_port: settings.redis_port.map(|port| port.0),
-        http_port: settings.http_port.map(|port| port.0),
-        redis_cluster: settings.redis_cluster.unwrap_or(false),
-        shard_ports: settings.shard_ports.map(|base| base.0),
-        unix_socket: unix_socket(&settings),
-        memory_bytes,
-        memory_bytes_max: memory_max(&settings, host, memory_bytes)?,
-        items_max: settings.max_entries.map(|count| count.0),
-        lfu: lfu(&settings),
-        thresholds: thresholds(&settings),
-        lock_memory: settings.lock_memory.unwrap_or(false),
-        item_bytes_max,
-        eviction: eviction(&settings)?,
-        databases: databases(&settings),
-        pinned_databases: settings.pinned_databases.unwrap_or_default().0,
-        default_ttl: settings.default_ttl.map(|ttl| ttl.0),
-        redis_connections_max: settings.redis_connections.map(|count| count.0),
-        per_address: address_limits(&settings),
-        connection_memory_bytes: connection_memory(&settings, cpus.len()),
-        idle_timeout: settings.idle_timeout.map(|timeout| timeout.0),
-        auth_file: users_file::resolve(settings.auth_file.as_ref(), settings.requirepass.as_ref())?,
-        tls: tls::resolve(&settings)?,
-        admin: settings.admin.map(|address| address.0),
-        log: settings.log.map_or(log_level(settings.verbose), |name| name.0),
-        slow_log: slow_log(&settings),
-        verbosity: settings.verbose.min(2),
-        permissions: permissions(&settings),
-        prefix_delimiter: settings.prefix_delimiter.map(|delimiter| delimiter.0),
-        notifications: notifications(&settings),
-        snapshots: super::snapshots::resolve(&settings)?,
-        journal: super::journal::resolve(&settings)?,
-        warm: super::warm::resolve(&settings)?,
-        pid_file: settings.pid_file.clone(),
-        queues: Queues::for_cores(cpus.len()),
-        cluster: cluster::resolve(&settings)?,
-        cpus,
-        ..Config::default()
-    };
-    replace_defaults(&settings, &mut config);
-    if settings.max_connections.is_none() {
+    let (inputs, mut notes) = (settings.inputs(), Vec::new());
+    let mut config = as_given(&settings, &inputs);
+    (config.listen, config.port, config.further_addresses) =
+        addresses(&inputs, &config, &mut notes)?;
+    let mode = inputs.unix_mode.unwrap_or(0o700);
+    config.unix_socket = inputs.unix_socket.clone().map(|path| UnixSocket { path, mode });
+    if !settings.has("memory") {
+        config.memory_bytes = MEMORY_BYTES.min(host.memory_bytes / 4) >> 20 << 20;
+    }
+    config.cpus = cpus(&inputs, host, &config, &mut notes)?;
+    config.queues.mesh_ring_bytes = Queues::for_cores(config.core_count()).mesh_ring_bytes;
+    if !settings.has("connection-memory") {
+        let for_cores = CORE_CONNECTION_MEMORY_BYTES * config.core_count() as u64;
+        config.connection_memory_bytes = CONNECTION_MEMORY_BYTES.max(for_cores);
+    }
+    config.memory_bytes_max = memory_max(&config, host)?;
+    if inputs.disable_evictions {
+        config.eviction = no_eviction(&settings, &config)?;
+    }
+    config.auth_file = users(&inputs)?;
+    config.tls = tls::complete(&inputs, &config)?;
+    config.verbosity = inputs.verbose.min(2);
+    if !settings.has("log") {
+        config.log = log_level(inputs.verbose);
+    }
+    check_persistence(&settings, &inputs, &config)?;
+    cluster::complete(&settings, &inputs, &mut config)?;
+    if !settings.has("max-connections") {
         fit_connections(&mut config, host, &mut notes);
     }
     config.check().map_err(|error| CliError(error.to_string()))?;
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
-    notes.extend(open_to_all(&config, settings.allow_anonymous.unwrap_or(false))?);
+    notes.extend(open_to_all(&config, inputs.allow_anonymous)?);
     Ok(Resolution { config, notes })
 }
 
-fn connection_memory(settings: &Settings, cores: usize) -> u64 {
-    let usual = CONNECTION_MEMORY_BYTES.max(CORE_CONNECTION_MEMORY_BYTES * cores as u64);
-    settings.connection_memory.map_or(usual, |size| size.0)
+/// The defaults with the sections that `inputs` enable, and every given setting that has a field.
+fn as_given(settings: &Settings, inputs: &SettingInputs) -> Config {
+    let snapshot_dir = inputs.snapshot_dir.as_ref().or(inputs.log_dir.as_ref());
+    let place = inputs.memory_dir.clone().map(MemoryPlace::Directory);
+    let place = place.or(inputs.memory_fd_store.then_some(MemoryPlace::FdStore));
+    let mut config = Config {
+        // `tls::complete` removes it if no TLS setting is given.
+        tls: Some(TlsConfig::default()),
+        snapshots: snapshot_dir.cloned().map(SnapshotConfig::new),
+        journal: inputs.log_dir.clone().map(JournalConfig::new),
+        warm: place.map(|place| WarmConfig { place, age_max: WarmConfig::AGE_MAX }),
+        cluster: inputs.cluster_listen.map(ClusterConfig::new),
+        ..Config::default()
+    };
+    settings.store(&mut config);
+    config
 }
 
-/// The settings that are taken as they are given.
-fn replace_defaults(settings: &Settings, config: &mut Config) {
-    take_given! { settings => config:
-        backlog => backlog;
-        max_connections => connections_max;
-        tracking_memory => tracking_memory_bytes;
-        busy_poll => busy_poll;
-        gather => gather;
-        log_format => log_format;
-        max_arguments => queues.words_max;
-        subscriber_queue => queues.subscriber_bytes_max;
-        scripts => scripts.are_on;
-        script_memory => scripts.memory_bytes;
-        script_instructions => scripts.instructions_max;
-        script_time_limit => scripts.time_limit;
-        script_busy_after => scripts.busy_after;
-    }
-    for (given, bytes) in [
-        (settings.query_buffer, &mut config.queues.multiget_line_bytes_max),
-        (settings.output_buffer, &mut config.queues.output_bytes_max),
+/// Refuses settings of a kind of persistence that is not enabled.
+fn check_persistence(
+    settings: &Settings,
+    inputs: &SettingInputs,
+    config: &Config,
+) -> Result<(), CliError> {
+    let off = [SettingValue::new(false)];
+    for (section, is_enabled, flags) in [
+        (ConfigSection::Snapshots, config.snapshots.is_some(), "--snapshot-dir"),
+        (ConfigSection::Journal, config.journal.is_some(), "--log-dir"),
+        (ConfigSection::Warm, config.warm.is_some(), "--memory-dir or --memory-fd-store"),
     ] {
-        // A size that is far too high stays too high, for the check to say so.
-        *bytes = given.map_or(*bytes, |size| size.0.try_into().unwrap_or(u32::MAX));
+        let mut given = settings.given().filter(|(_, values)| !is_enabled && *values != off);
+        if let Some((setting, _)) = given.find(|(it, _)| it.section == Some(section)) {
+            let name = setting.name;
+            return Err(CliError(format!("--{name} has no effect alone: give {flags} too")));
+        }
     }
+    if inputs.memory_dir.is_some() && inputs.memory_fd_store {
+        return Err(CliError("give either --memory-dir or --memory-fd-store, not both".into()));
+    }
+    Ok(())
 }
 
-/// A number that is far too high stays too high, for the check to say so.
-fn databases(settings: &Settings) -> u8 {
-    let given = settings.databases.map(|count| u8::try_from(count.0).unwrap_or(u8::MAX));
-    given.unwrap_or(Database::COUNT_MAX as u8)
-}
-
-fn unix_socket(settings: &Settings) -> Option<UnixSocket> {
-    let mode = settings.unix_mode.map_or(0o700, |mode| mode.0);
-    settings.unix_socket.clone().map(|path| UnixSocket { path, mode })
-}
-
-/// To which the memory can be raised: by default only where addresses that are not used cost nothing.
-fn memory_max(settings: &Settings, host: &HostFacts, bytes: u64) -> Result<Option<u64>, CliError> {
-    let is_locked = settings.lock_memory.unwrap_or(false);
-    // The file system of lasting memory has to have room for all of it.
-    let is_lasting = settings.memory_dir.is_some() || settings.memory_fd_store == Some(true);
-    match settings.memory_max {
-        Some(_) if is_locked => Err(CliError(
+/// The limit for raising the memory. By default there is headroom only where unused address space
+/// is free; the file system of a warm restart would need space for all of it.
+fn memory_max(config: &Config, host: &HostFacts) -> Result<Option<u64>, CliError> {
+    match config.memory_bytes_max {
+        Some(_) if config.lock_memory => Err(CliError(
             "--memory-max contradicts --lock-memory, which takes all at the start: omit one of them"
                 .into(),
         )),
-        Some(most) => Ok(Some(most.0)),
-        None if is_locked || is_lasting || host.counts_addresses => Ok(None),
+        Some(most) => Ok(Some(most)),
+        None if config.lock_memory || config.warm.is_some() || host.counts_addresses => Ok(None),
         None => {
+            let bytes = config.memory_bytes;
             let most = bytes.saturating_mul(MEMORY_GROWTH).min(host.memory_bytes >> 20 << 20);
             Ok(Some(most).filter(|&most| most > bytes))
         }
     }
 }
 
-fn thresholds(settings: &Settings) -> Thresholds {
-    let usual = Thresholds::default();
-    Thresholds {
-        list_size: settings.list_max_listpack_size.unwrap_or(usual.list_size),
-        hash_entries: settings.hash_max_listpack_entries.unwrap_or(usual.hash_entries),
-        hash_value: settings.hash_max_listpack_value.unwrap_or(usual.hash_value),
-        intset_entries: settings.set_max_intset_entries.unwrap_or(usual.intset_entries),
-        set_entries: settings.set_max_listpack_entries.unwrap_or(usual.set_entries),
-        set_value: settings.set_max_listpack_value.unwrap_or(usual.set_value),
-        zset_entries: settings.zset_max_listpack_entries.unwrap_or(usual.zset_entries),
-        zset_value: settings.zset_max_listpack_value.unwrap_or(usual.zset_value),
-    }
-}
-
-fn lfu(settings: &Settings) -> LfuConfig {
-    let usual = LfuConfig::default();
-    LfuConfig {
-        log_factor: settings.lfu_log_factor.unwrap_or(usual.log_factor),
-        decay_minutes: settings.lfu_decay_time.unwrap_or(usual.decay_minutes),
-    }
-}
-
-fn permissions(settings: &Settings) -> Permissions {
-    Permissions {
-        cas: !settings.disable_cas.unwrap_or(false),
-        flush: !settings.disable_flush_all.unwrap_or(false),
-        shutdown: settings.enable_shutdown.unwrap_or(false),
-        dump: !settings.disable_dumping.unwrap_or(false),
-        watch: ![settings.disable_watch, settings.disable_dumping].contains(&Some(true)),
-    }
-}
-
-fn address_limits(settings: &Settings) -> AddressLimits {
-    AddressLimits {
-        connections: settings.address_connections.map(|count| count.0),
-        handshakes: settings.address_handshakes.map(|count| count.0),
-        requests: settings.address_requests.map(|count| count.0),
-        memory_bytes: settings.address_memory.map(|size| size.0),
-    }
-}
-
-fn notifications(settings: &Settings) -> Notifications {
-    let letters = settings.notify_keyspace_events;
-    Notifications {
-        keyspace_events: letters.map(|letters| letters.0).unwrap_or_default(),
-        change_channel: settings.change_channel.clone(),
+/// The users who may log in; `None` if no login is required.
+fn users(inputs: &SettingInputs) -> Result<Option<AuthFile>, CliError> {
+    match (&inputs.auth_file, &inputs.requirepass) {
+        (file, None) => Ok(file.clone()),
+        (None, Some(OnlyPassword(Some(users)))) => {
+            Ok(Some(AuthFile { path: None, users: users.clone() }))
+        }
+        (None, Some(OnlyPassword(None))) => Err(CliError(format!(
+            "give --requirepass one line of 1 to {PASSWORD_BYTES_MAX} bytes, or leave it out"
+        ))),
+        (Some(_), Some(_)) => Err(CliError(
+            "leave out --requirepass, and give the user default its password in --auth-file".into(),
+        )),
     }
 }
 
@@ -230,11 +179,12 @@ fn open_to_all(config: &Config, is_allowed: bool) -> Result<Option<String>, CliE
 /// The TCP addresses that have the main port, that port, and the addresses with another. A unix socket alone
 /// means no TCP, as with memcached.
 fn addresses(
-    settings: &Settings,
+    inputs: &SettingInputs,
+    config: &Config,
     notes: &mut Vec<String>,
 ) -> Result<(Vec<IpAddr>, u16, Vec<SocketAddr>), CliError> {
-    let given = settings.listen.as_deref().unwrap_or_default();
-    let mut port = settings.port.map(|port| port.0);
+    let given = inputs.listen.as_deref().unwrap_or_default();
+    let mut port = inputs.port;
     let is_used = |port: u16| given.iter().any(|it| it.port.is_none_or(|own| own == port));
     if let Some(unused) = port.take_if(|port| *port != 0 && !given.is_empty() && !is_used(*port)) {
         notes.push(format!(
@@ -242,12 +192,12 @@ fn addresses(
         ));
     }
     let port = port.or(given.iter().find_map(|address| address.port));
-    let unix_only = settings.unix_socket.is_some()
-        && settings.listen.is_none()
-        && settings.redis_port.is_none()
-        && settings.http_port.is_none()
-        && settings.tls_port.is_none()
-        && settings.shard_ports.is_none();
+    let unix_only = inputs.unix_socket.is_some()
+        && inputs.listen.is_none()
+        && config.redis_port.is_none()
+        && config.http_port.is_none()
+        && config.tls_port().is_none()
+        && config.shard_ports.is_none();
     let port = match port {
         Some(0) | None if unix_only => return Ok((vec![], PORT, vec![])),
         Some(0) => {
@@ -275,16 +225,15 @@ fn addresses(
 
 /// The CPU of each core.
 fn cpus(
-    settings: &Settings,
+    inputs: &SettingInputs,
     host: &HostFacts,
-    memory_bytes: u64,
-    item_bytes_max: u32,
+    &Config { memory_bytes, item_bytes_max, .. }: &Config,
     notes: &mut Vec<String>,
 ) -> Result<Vec<usize>, CliError> {
-    let named = settings.cpus.as_ref().map(|cpus| cpus.0.clone());
+    let named = &inputs.cpus;
     let mut cpus = named.clone().unwrap_or_else(|| host.allowed_cpus.clone());
-    if let Some(count) = settings.cores {
-        let count = count.0 as usize;
+    if let Some(count) = inputs.cores {
+        let count = count as usize;
         let (have, listed) = (cpus.len(), describe::ranges(&cpus));
         let fix = "list a CPU twice in --cpus to run two cores on it";
         if count > have && named.is_some() {
@@ -324,24 +273,15 @@ fn cpus(
     Ok(cpus)
 }
 
-fn eviction(settings: &Settings) -> Result<Eviction, CliError> {
-    let none = settings.disable_evictions.unwrap_or(false);
-    match settings.eviction.map(|name| name.0) {
-        Some(policy) if none && policy != Eviction::None => Err(CliError(format!(
+/// The policy for `--disable-evictions`, unless another one is given.
+fn no_eviction(settings: &Settings, config: &Config) -> Result<Eviction, CliError> {
+    if settings.has("eviction") && config.eviction != Eviction::None {
+        return Err(CliError(format!(
             "--eviction {} contradicts -M, which means --eviction none: omit one of them",
-            policy.name()
-        ))),
-        _ if none => Ok(Eviction::None),
-        policy => Ok(policy.unwrap_or_default()),
+            config.eviction.name()
+        )));
     }
-}
-
-fn slow_log(settings: &Settings) -> SlowLogConfig {
-    let usual = SlowLogConfig::default();
-    SlowLogConfig {
-        threshold_micros: settings.slowlog_log_slower_than.unwrap_or(usual.threshold_micros),
-        entries_max: settings.slowlog_max_len.unwrap_or(usual.entries_max),
-    }
+    Ok(Eviction::None)
 }
 
 fn log_level(verbose: u8) -> LogLevel {
@@ -368,9 +308,11 @@ fn fit_connections(config: &mut Config, host: &HostFacts, notes: &mut Vec<String
 
 #[cfg(test)]
 mod tests {
+    use ringlane_config::Permissions;
+
     use super::*;
 
-    fn host() -> HostFacts {
+    pub(super) fn host() -> HostFacts {
         HostFacts {
             allowed_cpus: vec![0, 1, 4, 5],
             cpu_quota_millis: None,
@@ -384,14 +326,7 @@ mod tests {
     }
 
     fn settings(line: &str) -> Settings {
-        use clap::Parser;
-        #[derive(Parser)]
-        struct Line {
-            #[command(flatten)]
-            settings: Settings,
-        }
-        let words = std::iter::once("ringlane").chain(line.split_whitespace());
-        Line::try_parse_from(words).expect(line).settings
+        Settings::of(line)
     }
 
     fn config(line: &str, host: &HostFacts) -> Config {

@@ -1,11 +1,10 @@
-//! The settings of snapshots, and `ringlane snapshot`, which but for `save` works on their files without a node.
+//! `ringlane snapshot`. All subcommands except `save` work on files, without a node.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use ringlane_config::SnapshotConfig;
 use ringlane_snapshot::{FORMAT_VERSION, SnapshotManifest, SnapshotOrigin};
 use ringlane_sys::snapshot_directory::{self as directory, Generation};
 use ringlane_types::ValueType;
@@ -14,65 +13,26 @@ use ringlane_types::time::{Deadline, Instant};
 use super::CliError;
 use super::asking::Asker;
 use super::operate::NodeArguments;
-use super::settings::{Settings, take_given};
 use super::transfer::{SourceArguments, importing};
 
 mod merging;
 
-/// The settings of snapshots, if they are taken.
-pub(super) fn resolve(settings: &Settings) -> Result<Option<SnapshotConfig>, CliError> {
-    let Some(directory) = settings.snapshot_dir.as_ref().or(settings.log_dir.as_ref()) else {
-        if settings.serve_while_loading == Some(true) {
-            return Err(CliError(
-                "--serve-while-loading has no effect alone: give --snapshot-dir too".into(),
-            ));
-        }
-        let given = [
-            ("every", settings.snapshot_every.is_some()),
-            ("keep", settings.snapshot_keep.is_some()),
-            ("rate", settings.snapshot_rate.is_some()),
-            ("compression", settings.snapshot_compression.is_some()),
-            ("max-age", settings.snapshot_max_age.is_some()),
-            ("strict", settings.snapshot_strict == Some(true)),
-        ];
-        return match given.into_iter().find(|(_, is_given)| *is_given) {
-            Some((name, _)) => Err(CliError(format!(
-                "--snapshot-{name} has no effect alone: give --snapshot-dir too"
-            ))),
-            None => Ok(None),
-        };
-    };
-    let mut config = SnapshotConfig {
-        schedule: settings.snapshot_every.clone().unwrap_or_default(),
-        age_max: settings.snapshot_max_age.map(|age| age.0),
-        is_strict: settings.snapshot_strict.unwrap_or(false),
-        serves_while_loading: settings.serve_while_loading.unwrap_or(false),
-        ..SnapshotConfig::new(directory.clone())
-    };
-    take_given! { settings => config:
-        snapshot_keep => keep;
-        snapshot_rate => bytes_per_second;
-        snapshot_compression => compression;
-    }
-    Ok(Some(config))
-}
-
 /// What can be done with snapshots.
 #[derive(Debug, Subcommand)]
 pub(super) enum SnapshotCommand {
-    /// Have a running node take a snapshot, and wait until it is on its disk.
+    /// Take a snapshot on a running node, and wait until it is on disk.
     Save(NodeArguments),
-    /// Write one snapshot with the items of several; of a key in more than one, the newest counts.
+    /// Merge several snapshots into one; the newest version of each key wins.
     Merge {
-        /// Where it goes: the --snapshot-dir of a node that is not running.
+        /// The destination: the --snapshot-dir of a stopped node.
         directory: PathBuf,
-        /// Snapshots, or directories of which the newest is meant.
+        /// Snapshots, or snapshot directories, whose newest snapshot is used.
         #[arg(required = true)]
         sources: Vec<PathBuf>,
     },
-    /// Write a snapshot with the items of an RDB file, or of a running Redis or memcached.
+    /// Create a snapshot from an RDB file, or from a running Redis or memcached.
     Import {
-        /// Where it goes: the --snapshot-dir of a node that is not running.
+        /// The destination: the --snapshot-dir of a stopped node.
         directory: PathBuf,
         #[command(flatten)]
         source: Box<SourceArguments>,
@@ -83,19 +43,19 @@ pub(super) enum SnapshotCommand {
         /// The file.
         file: PathBuf,
     },
-    /// List snapshots by their manifests, the newest last.
+    /// List snapshots from their manifests, oldest first.
     Ls {
-        /// What was given as --snapshot-dir, or one snapshot in it.
+        /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,
     },
-    /// Read snapshots to their last byte; exit code 1 if one is faulty.
+    /// Read snapshots in full; exit code 1 if one is corrupt.
     Verify {
-        /// What was given as --snapshot-dir, or one snapshot in it.
+        /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,
     },
     /// Read the newest snapshot, and count its records by database and type.
     Inspect {
-        /// What was given as --snapshot-dir, or one snapshot in it.
+        /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,
     },
 }
@@ -224,7 +184,7 @@ fn inspect(generation: &Generation) -> Result<String, String> {
     let SnapshotOrigin { node, ring, hash_seed } = &manifest.origin;
     let node = match node.as_str() {
         "" => "no cluster".into(),
-        _ => format!("node {} in ring {ring}", super::values::printable(node)),
+        _ => format!("node {} in ring {ring}", ringlane_config::values::printable(node)),
     };
     let _ = writeln!(text, "{node}; hash seed {hash_seed:016x}");
     let _ = writeln!(text, "while it was taken: {deletions} deletions, {void} records flushed");

@@ -15,7 +15,7 @@ use clap::Args;
 
 use super::asking::Port;
 use super::dialling::Dialling;
-use super::values::{PositiveNumber, UnitDuration, printable};
+use ringlane_config::values::{PositiveNumber, UnitDuration, printable};
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, KeyBuf};
 use ringlane_types::time::{Deadline, Instant};
@@ -40,40 +40,40 @@ const EXPIRING_FIELDS: &str = "hash field expiry is not supported";
 #[command(group(clap::ArgGroup::new("source").required(true)))]
 #[command(group(clap::ArgGroup::new("loader").requires("keys")))]
 pub(super) struct SourceArguments {
-    /// A running Ringlane, Redis or Valkey; several for the nodes of a cluster
+    /// A running Ringlane, Redis or Valkey; repeat the flag for each node of a cluster
     #[arg(long, value_name = "ADDR:PORT", group = "source")]
     peer: Vec<String>,
-    /// A running memcached, 1.6 or later; several for a pool
+    /// A running memcached, 1.6 or later; repeat the flag for each server of a pool
     #[arg(long, value_name = "ADDR:PORT", group = "source")]
     memcached: Vec<String>,
     /// An RDB file of Redis or Valkey
     #[arg(long, value_name = "FILE", group = "source")]
     rdb: Option<PathBuf>,
-    /// A file with a key in each line, percent-encoded as `ringlane keys` prints them
+    /// A file with one key per line, percent-encoded as `ringlane keys` prints them
     #[arg(long, value_name = "FILE", group = "source", requires = "loader")]
     keys: Option<PathBuf>,
-    /// Where the value of each key is: http://HOST/PATH, with {key} in it; 404 if it has none
+    /// Fetch each value from this http:// URL, which contains {key}; status 404 means no value
     #[arg(long, value_name = "URL", group = "loader")]
     loader_url: Option<String>,
-    /// A shell command that prints the value of the key "$1"; exit code 2 if it has none
+    /// A shell command that prints the value of the key "$1"; exit code 2 means no value
     #[arg(long, value_name = "COMMAND", group = "loader")]
     loader_command: Option<String>,
-    /// Keys that the loader is asked for at a time [default: 4]
+    /// Concurrent requests to the loader [default: 4]
     #[arg(long, value_name = "COUNT", requires = "keys")]
     parallel: Option<PositiveNumber>,
     /// The database of the listed keys [default: 0]
     #[arg(long, value_name = "NUMBER", requires = "keys")]
     db: Option<u8>,
-    /// When items expire that come without a TTL [default: never]
+    /// TTL for items that have none [default: no expiry]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<UnitDuration>,
-    /// Most keys in a second [default: 10000 for warm, no limit for import]
+    /// Maximum keys per second [default: 10000 for warm, no limit for import]
     #[arg(long, value_name = "COUNT")]
     rate: Option<PositiveNumber>,
     /// File with a line USER:PASSWORD for --peer or --memcached
     #[arg(long, value_name = "FILE")]
     peer_login_file: Option<PathBuf>,
-    /// Use TLS with them, and trust the authorities in this PEM file
+    /// Use TLS for --peer or --memcached, and trust the CAs in this PEM file
     #[arg(long, value_name = "FILE")]
     peer_tls_ca: Option<PathBuf>,
 }

@@ -25,6 +25,7 @@ pub mod node_address;
 pub mod notifications;
 pub mod reload;
 mod scripts;
+pub mod settings;
 pub mod size;
 mod slow_log;
 mod snapshots;

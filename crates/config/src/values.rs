@@ -156,3 +156,28 @@ pub fn by_name<T: Copy>(names: &[(&str, T)], text: &str, reason: &str) -> Result
         format!("{reason} {}", names.join(", "))
     })
 }
+
+/// Ascending numbers as people write them: `0-3,8`.
+pub fn ranges(numbers: &[usize]) -> String {
+    let mut text = String::new();
+    let mut rest = numbers;
+    while let Some(&first) = rest.first() {
+        let run = rest.iter().zip(first..).take_while(|&(&number, next)| number == next).count();
+        let separator = if text.is_empty() { "" } else { "," };
+        text += &match run {
+            1 => format!("{separator}{first}"),
+            _ => format!("{separator}{first}-{}", first + run - 1),
+        };
+        rest = &rest[run..];
+    }
+    text
+}
+
+/// A size in MiB, with at most four decimals.
+pub(crate) fn mebibytes(bytes: u64) -> String {
+    format!("{:.4}", bytes as f64 / (1 << 20) as f64)
+        .trim_end_matches('0')
+        .trim_end_matches('.')
+        .to_owned()
+        + "MiB"
+}

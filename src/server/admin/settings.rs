@@ -5,13 +5,13 @@
 
 use serde_json::{Map, Value, json};
 
+use super::Admin;
 use super::login::Visitor;
 use super::reports::{bad_request, json_response};
-use super::{Admin, meanings};
 use crate::server::control_mesh::StatsRequest;
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_config::describe;
-use ringlane_config::live::{self, Assignment, LiveSetting, SettingChange};
+use ringlane_config::live::{self, Assignment, SettingChange};
 use ringlane_config::values::printable;
 use ringlane_protocol::resp::RespCommand;
 
@@ -31,23 +31,22 @@ pub(super) fn body_bytes(request: &HttpRequest<'_>) -> Option<usize> {
 impl Admin {
     /// The lines of `ringlane check`, each with those of its flags that can change and their values.
     pub(super) fn settings(&self) -> Value {
-        let (config, mut settings) = (self.node.settings(), Vec::new());
-        describe::each_setting(&config, |name, value| {
-            let (flags, meaning) = meanings::of(name).unwrap_or_default();
-            let flags: Vec<_> = flags.split_whitespace().collect();
-            let live = flags.iter().filter_map(|flag| LiveSetting::named(&flag[2..]));
+        let config = self.node.settings();
+        let row = |line: describe::ReportLine| {
+            let flags: Vec<_> = line.settings.iter().map(|it| format!("--{}", it.name)).collect();
+            let live = line.settings.iter().filter(|it| it.is_live());
             let values: Map<_, _> =
                 live.map(|it| (it.name.into(), it.value(&config).into())).collect();
-            settings.push(json!({
-                "name": name,
-                "value": value,
+            json!({
+                "name": line.name,
+                "value": line.value,
                 "flags": flags,
-                "meaning": meaning,
+                "meaning": line.meaning.replace('`', "") + ".",
                 "live": !values.is_empty(),
                 "live_values": values,
-            }));
-        });
-        json!({ "settings": settings })
+            })
+        };
+        json!({ "settings": describe::lines(&config).into_iter().map(row).collect::<Value>() })
     }
 
     /// Changes settings, and tells which have changed.

@@ -135,10 +135,9 @@ fn settings_are_the_present_ones_and_their_flags_exist() {
     assert!(rows(&page["settings"]).iter().all(|it| it["meaning"] != ""), "{page}");
     let help = ringlane().arg("--help").output().expect("it runs");
     let help = String::from_utf8(help.stdout).expect("text");
-    let known: Vec<_> = help.split([' ', '[', '\n']).collect();
-    let words = include_str!("../../../src/server/admin/meanings.txt").split(' ');
-    for flag in words.filter(|word| word.starts_with("--")) {
-        assert!(known.contains(&flag), "{flag} is no flag");
+    let known: Vec<_> = help.split([' ', '[', '.', '\n']).collect();
+    for flag in ringlane::config::settings::Setting::all().map(|it| format!("--{}", it.name)) {
+        assert!(known.contains(&flag.as_str()), "{flag} is no flag");
     }
 }
 

@@ -17,15 +17,15 @@ use crate::key_file::KeyFile;
 /// Which nodes change their key, and from which to which.
 #[derive(Args, Debug)]
 pub struct Rotation {
-    /// Admin ports of all living nodes, separated by commas
+    /// Comma-separated admin addresses of all live nodes
     #[arg(long, value_name = "ADDR:PORT")]
     admin: String,
     #[command(flatten)]
     dialling: Dialling,
-    /// File with the key that the cluster uses
+    /// File with the current cluster key
     #[arg(long, value_name = "FILE")]
     old_key_file: KeyFile,
-    /// File with the new key, which must be in the key file of every node already
+    /// File with the new key, which must already be in every node's key file
     #[arg(long, value_name = "FILE")]
     cluster_key_file: KeyFile,
 }

@@ -20,21 +20,21 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Which node to change, and through which.
 #[derive(Args, Debug)]
 pub struct NodeOrder {
-    /// Its id, as `ringlane cluster status` shows it
+    /// The node id, as `ringlane cluster status` shows it
     #[arg(value_name = "NODE")]
     node: String,
-    /// Admin port of the node; to forget a node, that of any other
+    /// Admin address of the node; for `forget`, of any other node
     #[arg(long, value_name = "ADDR:PORT")]
     admin: String,
     #[command(flatten)]
     dialling: Dialling,
-    /// File with the cluster's key, needed where it has one
+    /// File with the cluster key; required if the cluster has one
     #[arg(long, value_name = "FILE")]
     cluster_key_file: Option<KeyFile>,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Do it although items may be lost or requests fail
+    /// Proceed even if items may be lost or requests may fail
     #[arg(long)]
     force: bool,
 }

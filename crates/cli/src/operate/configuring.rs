@@ -8,12 +8,12 @@ use super::table::{Column, Table};
 use super::{NodeArguments, Outcome, reports};
 use crate::CliError;
 use crate::asking::Asker;
-use crate::values::{complaint, printable};
+use ringlane_config::values::{complaint, printable};
 
 /// The subcommands of `ringlane config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigOperation {
-    /// Print settings; through a client port, those that can change and those that Redis has
+    /// Print settings; a client port reports only live settings and those shared with Redis
     Get {
         /// The settings [default: all]
         #[arg(value_name = "NAME")]
@@ -21,9 +21,9 @@ pub enum ConfigOperation {
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// Change settings until the node is restarted, all or none
+    /// Change settings atomically, until the node restarts
     Set {
-        /// Each name with its value, such as: memory 2GiB
+        /// Pairs of name and value, such as: memory 2GiB
         #[arg(value_name = "NAME VALUE", required = true, allow_negative_numbers = true)]
         words: Vec<String>,
         #[command(flatten)]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{NodeArguments, Outcome};
 use crate::CliError;
 use crate::asking::Asker;
-use crate::values::{complaint, printable};
+use ringlane_config::values::{complaint, printable};
 
 /// Fields that are text even if somebody has chosen digits for them.
 const TEXT_FIELDS: [&str; 7] =

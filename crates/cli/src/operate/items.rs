@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{NodeArguments, Outcome, Stop, print, reports};
 use crate::CliError;
 use crate::asking::{Asker, RedisAnswer};
-use crate::values::{UnitDuration, printable};
+use ringlane_config::values::{UnitDuration, printable};
 
 /// Longest value that is read from standard input; no node takes a longer one.
 const VALUE_BYTES_MAX: u64 = 1 << 30;
@@ -26,7 +26,7 @@ pub struct KeyArguments {
     /// The key
     #[arg(allow_negative_numbers = true)]
     key: OsString,
-    /// The key is percent-encoded, as all commands print keys
+    /// The key is percent-encoded, as in the output of all commands
     #[arg(long)]
     encoded: bool,
     /// The database
@@ -44,7 +44,7 @@ pub struct SetArguments {
     /// The value [default: all of standard input]
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// How long it lives, such as 500ms, 30s or 1h [default: as the node's --default-ttl says]
+    /// The TTL, such as 500ms, 30s or 1h [default: the node's --default-ttl]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<UnitDuration>,
 }
@@ -52,10 +52,10 @@ pub struct SetArguments {
 /// Some keys of a node.
 #[derive(Args, Debug)]
 pub struct ListArguments {
-    /// Only keys that match this, with * and ? and [a-z]
+    /// Only keys that match this glob pattern (*, ?, [a-z])
     #[arg(default_value = "*")]
     pattern: OsString,
-    /// End after this many
+    /// Exit after this many keys
     #[arg(long, value_name = "NUMBER", value_parser = super::count)]
     count: Option<usize>,
     /// The database

@@ -5,25 +5,25 @@ use clap::Args;
 use super::figures::object_of_words;
 use super::{NodeArguments, Outcome};
 use crate::asking::text;
-use crate::values::printable;
+use ringlane_config::values::printable;
 
 /// What is watched.
 #[derive(Args, Debug)]
 pub struct MonitorArguments {
-    /// The kinds of events
+    /// The kinds of events to print
     #[arg(
         value_name = "KIND",
         value_parser = ["fetchers", "mutations", "deletions", "evictions", "connevents"],
         default_values = ["fetchers", "mutations", "deletions", "evictions"]
     )]
     kinds: Vec<String>,
-    /// Only keys that match this, with * and ? and [a-z]
+    /// Only keys that match this glob pattern (*, ?, [a-z])
     #[arg(long = "match", value_name = "PATTERN", value_parser = word)]
     pattern: Option<String>,
-    /// Only what this user does
+    /// Only this user's requests
     #[arg(long, value_name = "NAME", value_parser = word)]
     user: Option<String>,
-    /// End after this many lines
+    /// Exit after this many lines
     #[arg(long, value_name = "NUMBER", value_parser = super::count)]
     count: Option<usize>,
     #[command(flatten)]

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::values::printable;
+use ringlane_config::values::printable;
 
 /// How the cells of a column are shown.
 #[derive(Clone, Copy, Debug)]

@@ -21,8 +21,8 @@ use signal_hook::iterator::Signals;
 
 use super::{NodeArguments, Outcome};
 use crate::CliError;
-use crate::values::UnitDuration;
 use reading::{Counters, Reading, Tab};
+use ringlane_config::values::UnitDuration;
 use screen::Screen;
 
 mod drawing;
@@ -37,10 +37,10 @@ const NEWS_MAX: usize = 16;
 /// Which node is shown, and how often.
 #[derive(Args, Debug)]
 pub struct TopArguments {
-    /// How often the node is asked
+    /// The refresh interval
     #[arg(long, value_name = "DURATION", default_value = "1s")]
     every: UnitDuration,
-    /// With --json, which prints the overview as a line each time: end after this many
+    /// With --json, which prints one line per refresh, exit after this many lines
     #[arg(long, value_name = "NUMBER", value_parser = super::count, requires = "json")]
     count: Option<usize>,
     #[command(flatten)]

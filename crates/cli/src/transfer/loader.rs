@@ -14,7 +14,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
 use super::{BATCH_MAX, Fate, Item, SourceArguments, Transfer, database};
-use crate::values::printable;
+use ringlane_config::values::printable;
 use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Deadline;

@@ -1,4 +1,7 @@
+use ringlane_cluster::quorum::Replication;
+
 use super::*;
+use crate::ClusterConfig;
 
 fn member() -> Config {
     let mut cluster = ClusterConfig::new("127.0.0.2:7000".parse().expect("an address"));
@@ -13,7 +16,8 @@ fn change(config: &Config, wanted: &[(&str, &str)]) -> Result<Config, String> {
 
 #[test]
 fn each_setting_changes_alone_and_can_be_given_as_it_is_shown() {
-    let values = "2GiB 7 lfu 3 0 4 5 6 7 8 9 10 11 60 20000 5 0 AKE debug -1 3 1500ms 8MiB 1500ms 9 1MiB 0s 3 2";
+    let values = "2GiB 7 lfu 4 5 6 7 8 9 10 11 3 0 1500ms 60 20000 5 0 AKE 3 2 8MiB 9 1500ms 1MiB \
+                  0s -1 3 debug";
     assert_eq!(values.split(' ').count(), LIVE.len());
     for (setting, value) in LIVE.iter().zip(values.split(' ')) {
         let new = change(&member(), &[(setting.name, value)]).expect(setting.name);

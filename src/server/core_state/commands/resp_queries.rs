@@ -3,10 +3,9 @@
 use crate::server::core_message::ReplyTo;
 use crate::server::node::Node;
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_config::Config;
-use ringlane_config::live::{LIVE, redis};
+use ringlane_config::live::redis;
 use ringlane_metrics::latency::SlowLog;
-use ringlane_metrics::stats::info::{REDIS_VERSION, eviction_name, mode_name};
+use ringlane_metrics::stats::info::{REDIS_VERSION, mode_name};
 use ringlane_metrics::stats::slow_log;
 use ringlane_protocol::resp::SlowLogQuery;
 use ringlane_ring::slot_of;
@@ -88,49 +87,11 @@ pub(super) fn answer_slow_log(node: &Node, query: SlowLogQuery) -> Vec<u8> {
 
 /// CONFIG GET: what Redis has too and is true here, and all that CONFIG SET takes.
 pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
-    let config = node.settings();
-    let Config { memory_bytes, slow_log, .. } = *config;
-    let mut settings = vec![
-        ("appendonly", if config.journal.is_some() { "yes" } else { "no" }.to_owned()),
-        (
-            "appendfsync",
-            config.journal.as_ref().map(|it| it.fsync).unwrap_or_default().name().into(),
-        ),
-        // Every node takes writes.
-        ("replica-read-only", "no".to_owned()),
-        ("slave-read-only", "no".to_owned()),
-        (
-            "client-output-buffer-limit",
-            format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", config.queues.subscriber_bytes_max),
-        ),
-        ("client-query-buffer-limit", config.limits().query_bytes_max().to_string()),
-        ("proto-max-bulk-len", config.item_bytes_max.to_string()),
-        ("availability-zone", config.zone().unwrap_or_default().to_owned()),
-        ("busy-reply-threshold", config.scripts.busy_after.as_millis().to_string()),
-        ("lua-time-limit", config.scripts.busy_after.as_millis().to_string()),
-        ("databases", config.limits().databases.to_string()),
-        ("latency-monitor-threshold", (ringlane_metrics::latency::STALL_MICROS / 1000).to_string()),
-        ("list-compress-depth", "0".to_owned()),
-        ("loglevel", redis::log_level_name(config.log).to_owned()),
-        ("maxclients", config.connections_max.to_string()),
-        ("maxmemory", config.starved_bytes.unwrap_or(memory_bytes).to_string()),
-        ("maxmemory-policy", eviction_name(config.eviction).to_owned()),
-        ("notify-keyspace-events", node.keyspace_events().to_string()),
-        ("port", config.port.to_string()),
-        ("save", redis::schedule(&config)),
-        ("slowlog-log-slower-than", slow_log.threshold_micros.to_string()),
-        ("slowlog-max-len", slow_log.entries_max.to_string()),
-        ("timeout", config.idle_timeout.map_or(0, |timeout| timeout.as_secs()).to_string()),
-    ];
-    for setting in LIVE {
-        if settings.iter().all(|(name, _)| *name != setting.name) {
-            settings.extend(setting.value(&config).map(|value| (setting.name, value)));
-        }
-    }
-    for (old, new) in ringlane_config::thresholds::OLD_NAMES {
-        let value = settings.iter().find(|(name, _)| *name == new).map(|it| it.1.clone());
-        settings.extend(value.map(|value| (old, value)));
-    }
+    let mut settings = redis::parameters(&node.settings());
+    settings.push((
+        "latency-monitor-threshold",
+        (ringlane_metrics::latency::STALL_MICROS / 1000).to_string(),
+    ));
     // They were checked when they were read.
     let patterns = patterns.filter_map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
     let patterns: Vec<Pattern> = patterns.collect();

@@ -11,7 +11,7 @@ use ratatui::widgets::{Block, Paragraph, RenderDirection, Sparkline, Wrap};
 use super::reading::{Sample, Sheet, TABS, Tab};
 use super::screen::Screen;
 use crate::operate::units::{bytes, count, micros, percent, span};
-use crate::values::printable;
+use ringlane_config::values::printable;
 
 /// A plot: its title, its figure of a sample, its unit, its colour, and its top unless that is the highest figure.
 type Plot = (&'static str, fn(&Sample) -> f64, fn(f64) -> String, Color, Option<f64>);

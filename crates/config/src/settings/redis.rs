@@ -1,0 +1,137 @@
+//! Redis' names, units and error messages for the settings that Redis has too.
+
+use ringlane_shard::Eviction;
+use ringlane_types::call::integer;
+
+use crate::values::by_name;
+use crate::{Config, LogLevel};
+
+/// Assignments that only `CONFIG SET` makes. They stand for no live setting.
+pub const LITTLE_MEMORY: &str = "redis: maxmemory";
+pub const SCHEDULE: &str = "redis: save";
+pub const LONGEST_VALUE: &str = "redis: proto-max-bulk-len";
+pub const ZONE: &str = "redis: availability-zone";
+
+/// Redis' policies that one of ours stands for. The other `volatile-` policies promise to keep
+/// keys without a TTL.
+const POLICIES: [(&str, Eviction); 5] = [
+    ("volatile-ttl", Eviction::Ttl),
+    ("allkeys-lru", Eviction::Lru),
+    ("allkeys-lfu", Eviction::Lfu),
+    ("allkeys-random", Eviction::Random),
+    ("noeviction", Eviction::None),
+];
+const LOG_LEVELS: [(&str, LogLevel); 5] = [
+    ("debug", LogLevel::Trace),
+    ("verbose", LogLevel::Debug),
+    ("notice", LogLevel::Info),
+    ("warning", LogLevel::Warn),
+    ("nothing", LogLevel::Off),
+];
+const ONE_OF: &str = "argument(s) must be one of the following:";
+
+/// The largest value of most of Redis' integer parameters.
+pub const INT_MAX: i64 = i32::MAX as i64;
+
+/// A setting as a parameter of `CONFIG`.
+#[derive(Clone, Copy)]
+pub struct Parameter {
+    /// Empty if the parameter has the setting's own name.
+    pub names: &'static [&'static str],
+    /// The value under those names.
+    pub get: Option<fn(&Config) -> String>,
+    pub set: Set,
+}
+
+/// The name and the value of an assignment, or the error for the client.
+pub type Translation = Result<(&'static str, String), String>;
+
+/// What `CONFIG SET` does with a value.
+#[derive(Clone, Copy)]
+pub enum Set {
+    /// Refuses it.
+    Immutable,
+    /// Assigns an integer within these bounds, inclusive.
+    Integer(i64, i64),
+    /// Assigns the result of this function.
+    Value(fn(&str) -> Result<String, String>),
+    /// Makes the assignment that this function returns.
+    Assignment(fn(&str) -> Translation),
+}
+
+pub fn integer_between(text: &str, least: i64, most: i64) -> Result<String, String> {
+    match integer(text.as_bytes()) {
+        None => Err("argument couldn't be parsed into an integer".to_owned()),
+        Some(number) if (least..=most).contains(&number) => Ok(number.to_string()),
+        Some(_) => Err(format!("argument must be between {least} and {most} inclusive")),
+    }
+}
+
+pub fn bytes(text: &str) -> Result<u64, String> {
+    memory_size(text.as_bytes()).ok_or_else(|| "argument must be a memory value".into())
+}
+
+/// Our name for one of Redis' eviction policies.
+pub fn policy(text: &str) -> Result<String, String> {
+    by_name(&POLICIES, text, ONE_OF).map(|policy| policy.name().into())
+}
+
+/// Redis' name for an eviction policy, or `allkeys-lru` for one that Redis lacks.
+pub fn policy_name(policy: Eviction) -> &'static str {
+    POLICIES.iter().find(|(_, it)| *it == policy).map_or("allkeys-lru", |(name, _)| name)
+}
+
+/// Our name for one of Redis' log levels.
+pub fn log_level(text: &str) -> Result<String, String> {
+    by_name(&LOG_LEVELS, text, ONE_OF).map(|level| level.name().into())
+}
+
+/// Redis' name for a log level, or for the next more verbose one.
+pub fn log_level_name(level: LogLevel) -> &'static str {
+    LOG_LEVELS.iter().rfind(|(_, it)| *it >= level).expect("trace is the highest level").0
+}
+
+/// The value of Redis' `save`.
+pub fn schedule(config: &Config) -> String {
+    config.snapshots.as_ref().map(|snapshots| snapshots.schedule.to_string()).unwrap_or_default()
+}
+
+/// `100`, `100kb`, `100m`: as Redis' configuration writes sizes.
+fn memory_size(text: &[u8]) -> Option<u64> {
+    let text = std::str::from_utf8(text).ok()?.to_ascii_lowercase();
+    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let unit = match &text[digits.len()..] {
+        "" | "b" => 1,
+        "k" => 1000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    digits.parse::<u64>().ok()?.checked_mul(unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::memory_size;
+
+    #[test]
+    fn sizes_are_read_as_redis_reads_them() {
+        for (text, bytes) in [
+            ("64", Some(64)),
+            ("1k", Some(1000)),
+            ("2KB", Some(2048)),
+            ("100mb", Some(100 << 20)),
+            ("1g", Some(1_000_000_000)),
+            ("x", None),
+            ("", None),
+            ("1tb", None),
+            ("99999999999999999999", None),
+            ("99999999999gb", None),
+        ] {
+            assert_eq!(memory_size(text.as_bytes()), bytes, "{text}");
+        }
+    }
+}
