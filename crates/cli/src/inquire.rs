@@ -259,9 +259,10 @@ impl Cluster {
             if json {
                 let nodes: Vec<String> = nodes.map(quoted).collect();
                 let comma = if at > 0 { "," } else { "" };
-                let (key, point, nodes) = (quoted(key), point.0, nodes.join(","));
-                let _ =
-                    write!(text, "{comma}{{\"key\":{key},\"point\":{point},\"nodes\":[{nodes}]}}");
+                let (key, nodes) = (quoted(key), nodes.join(","));
+                // `place` is the deprecated name of `point`.
+                let position = format!("\"point\":{0},\"place\":{0}", point.0);
+                let _ = write!(text, "{comma}{{\"key\":{key},{position},\"nodes\":[{nodes}]}}");
             } else {
                 let nodes: Vec<&str> = nodes.collect();
                 let _ = writeln!(text, "{key:widest$}  {:08x}  {}", point.0, nodes.join(" "));
