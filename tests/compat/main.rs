@@ -1,6 +1,15 @@
 //! The two compatibility promises: stored data opens whole in every later release, and programs
 //! written against a release keep working. `docs/internals/compatibility.md` describes the records.
 
-#![cfg(feature = "server")]
-
+mod command_line;
+mod dumps;
+mod embedding;
+mod formats;
+mod inventory;
+mod names;
+mod node;
 mod public_paths;
+mod release;
+mod script;
+mod settings_files;
+mod stored_data;

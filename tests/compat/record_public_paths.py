@@ -153,7 +153,9 @@ class Recorder:
         if function["header"]["is_unsafe"] or function["header"]["is_async"]:
             return check(f"let _ = {callee};")
         opaque = [f"a{at}: {it}" for at, it in enumerate(inputs) if "impl " in it]
-        arguments = [f"a{at}" if "impl " in it else f"any::<{it}>()" for at, it in enumerate(inputs)]
+        arguments = [
+            f"a{at}" if "impl " in it else f"any::<{it}>()" for at, it in enumerate(inputs)
+        ]
         body = f"let _: {output} = {callee}({', '.join(arguments)});"
         if not is_generic:
             return check(body)
@@ -201,7 +203,9 @@ class Recorder:
             return None
         if block["is_synthetic"] and trait not in ("Send", "Sync"):
             return None
-        if trait.split("::")[-1] in UNRECORDED_TRAITS or any(it in trait for it in ("&", "<_", "'_")):
+        if trait.split("::")[-1] in UNRECORDED_TRAITS or any(
+            it in trait for it in ("&", "<_", "'_")
+        ):
             return None
         return trait
 
@@ -220,7 +224,9 @@ class Recorder:
             if function := member["inner"].get("function"):
                 bound = {"trait": {"id": inner["id"]}, "modifier": "none"}
                 kind = {"type": {"is_synthetic": False, "bounds": [{"trait_bound": bound}]}}
-                yield self.call(f"{path}::{member['name']}", function, [{"name": "T", "kind": kind}])
+                yield self.call(
+                    f"{path}::{member['name']}", function, [{"name": "T", "kind": kind}]
+                )
 
     def lines(self):
         for path, item in sorted(self.public, key=lambda it: it[0]):

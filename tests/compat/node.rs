@@ -1,0 +1,112 @@
+//! Starts servers whose behaviour does not depend on the host's date or CPU count.
+
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use ringlane::server::host::HostFacts;
+use ringlane_harness::{Client, Server, free_port, http, repository, ringlane, scratch_dir};
+
+/// The Unix time at which every fixture is written, whatever the real date.
+pub const RECORDED_AT: u64 = 1_800_000_000;
+
+/// The ids of a cluster's nodes.
+pub const IDS: [&str; 3] = ["a", "b", "c"];
+
+/// An empty directory that no other test uses.
+pub fn scratch() -> PathBuf {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    thread_local!(static TEST: String = std::thread::current().name().unwrap().replace("::", "-"));
+    let number = COUNT.fetch_add(1, Ordering::Relaxed);
+    TEST.with(|test| scratch_dir(&format!("compat/{test}-{number}")))
+}
+
+/// A wall clock for servers, implemented by `shifted_clock.c`.
+pub struct ShiftedClock {
+    library: PathBuf,
+    shift: i64,
+}
+
+impl ShiftedClock {
+    /// A clock that shows this Unix time now.
+    pub fn at(seconds: u64) -> Self {
+        let library = scratch().join("shifted_clock.so");
+        let source = repository().join("tests/compat/shifted_clock.c");
+        let mut compiler = Command::new("cc");
+        compiler.args(["-Wall", "-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl");
+        assert!(compiler.status().expect("Rust needs cc to link").success());
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        Self { library, shift: seconds.cast_signed() - now.cast_signed() }
+    }
+}
+
+/// A server with an admin port.
+pub struct Node {
+    pub server: Server,
+    pub admin: String,
+}
+
+impl Node {
+    /// Starts a server, and waits until it serves its data.
+    pub fn start(clock: &ShiftedClock, cores: usize, flags: &str) -> Self {
+        let node = Self::spawn(clock, cores, flags);
+        node.wait_until_ready();
+        node
+    }
+
+    /// Starts the nodes [`IDS`] with one core each, and waits until they form a settled cluster.
+    pub fn cluster(clock: &ShiftedClock, flags: impl Fn(&str) -> String) -> Vec<Self> {
+        let addresses = IDS.map(|_| format!("127.0.0.1:{}", free_port()));
+        let spawn = |(id, address)| {
+            let (join, flags) = (addresses.join(","), flags(id));
+            let cluster = format!("--node-id {id} --cluster-listen {address} --join {join}");
+            Self::spawn(clock, 1, &format!("{cluster} --probe-period 200ms {flags}"))
+        };
+        let nodes: Vec<_> = IDS.into_iter().zip(&addresses).map(spawn).collect();
+        for node in &nodes {
+            node.wait_until_ready();
+            node.server.wait_for("a settled cluster", |server| {
+                let stats = server.connect().stats_of("cluster");
+                let of = |id| stats.get(&format!("member:{id}:settled")).map(String::as_str);
+                IDS.iter().all(|id| of(id) == stats.get("epoch").map(String::as_str))
+            });
+        }
+        nodes
+    }
+
+    /// All cores share one CPU, so one CPU is enough. `flags` are separated by spaces, and their
+    /// relative paths start at the repository.
+    fn spawn(clock: &ShiftedClock, cores: usize, flags: &str) -> Self {
+        let (port, admin) = (free_port(), format!("127.0.0.1:{}", free_port()));
+        let mut command = ringlane();
+        command.current_dir(repository());
+        command.env("LD_PRELOAD", &clock.library);
+        command.env("CLOCK_SHIFT_SECONDS", clock.shift.to_string());
+        command.args(["--listen", "127.0.0.1", "--port", &port.to_string(), "--admin", &admin]);
+        command.args(["--cpus", &vec![first_cpu(); cores].join(","), "--busy-poll", "0"]);
+        command.args(["--max-connections", "64"]).args(flags.split_whitespace());
+        Self { server: Server::spawn(&mut command, port), admin }
+    }
+
+    fn wait_until_ready(&self) {
+        let is_ready = || http::ask(&mut connect(&self.admin), "GET /ready", "", b"").status == 200;
+        self.server.wait_for("/ready", |_| is_ready());
+    }
+}
+
+pub fn connect(address: &str) -> Client {
+    Client::new(TcpStream::connect(address).expect("the server accepts"))
+}
+
+/// The first CPU that this process may use.
+pub fn first_cpu() -> String {
+    HostFacts::gather().allowed_cpus[0].to_string()
+}
+
+/// A path as a word of a command line. It is relative to the repository if possible, because the
+/// path of the checkout may contain spaces.
+pub fn word(path: &Path) -> String {
+    path.strip_prefix(repository()).unwrap_or(path).display().to_string()
+}

@@ -1,0 +1,194 @@
+//! Opens the data directories that releases wrote, and compares their contents with the replies
+//! that those releases gave before they stopped.
+
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+use crate::inventory;
+use crate::node::{Node, RECORDED_AT, ShiftedClock, scratch, word};
+use crate::release::{Facts, Release, assert_subset, write_new};
+use crate::script::{call, execute};
+
+const FIVE_MINUTES: u64 = 300;
+const TEN_YEARS: u64 = 3653 * 86_400;
+
+/// One way to store data. The directory is appended to `flags`.
+struct Fixture {
+    name: &'static str,
+    flags: &'static str,
+    /// The signal that stops the server that writes the fixture.
+    signal: &'static str,
+}
+
+const SNAPSHOT: Fixture =
+    Fixture { name: "snapshot", flags: "--snapshot-strict --snapshot-dir", signal: "TERM" };
+const SNAPSHOT_LZ4: Fixture = Fixture {
+    name: "snapshot-lz4",
+    flags: "--snapshot-compression lz4 --snapshot-strict --snapshot-dir",
+    signal: "TERM",
+};
+const LOG: Fixture =
+    Fixture { name: "log", flags: "--fsync always --snapshot-strict --log-dir", signal: "KILL" };
+const SNAPSHOT_AND_LOG: Fixture = Fixture { name: "snapshot-and-log", ..LOG };
+/// By default a server discards memory that was unused for ten minutes.
+const MEMORY: Fixture =
+    Fixture { name: "memory", flags: "--memory-max-age 100000h --memory-dir", signal: "TERM" };
+const MEMORY_AFTER_CRASH: Fixture =
+    Fixture { name: "memory-after-crash", signal: "KILL", ..MEMORY };
+/// With one replica of each key, no node can hide the loss of another node's data.
+const CLUSTER_SNAPSHOTS: Fixture = Fixture { name: "cluster-snapshots", ..SNAPSHOT };
+const CLUSTER_MEMORY: Fixture = Fixture { name: "cluster-memory", signal: "KILL", ..MEMORY };
+const CLUSTER_LOGS: Fixture = Fixture {
+    name: "cluster-snapshots-and-logs",
+    flags: "--replicas 3 --write-quorum 2 --read-quorum 2 \
+            --fsync always --snapshot-strict --log-dir",
+    signal: "KILL",
+};
+
+/// A directory for a server's data, which is removed when it is dropped.
+pub struct DataDirectory(pub PathBuf);
+
+impl DataDirectory {
+    /// Warm-restart memory must be on tmpfs.
+    pub fn in_memory() -> Self {
+        let name = format!("ringlane-compat-{}", ringlane_harness::free_port());
+        let path = PathBuf::from(format!("/dev/shm/{name}-{}", std::process::id()));
+        fs::DirBuilder::new().mode(0o700).create(&path).expect("/dev/shm is writable");
+        Self(path)
+    }
+}
+
+impl Drop for DataDirectory {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+impl Fixture {
+    fn is_cluster(&self) -> bool {
+        self.name.starts_with("cluster")
+    }
+
+    fn is_memory(&self) -> bool {
+        self.flags.ends_with("--memory-dir")
+    }
+
+    fn directory(&self) -> DataDirectory {
+        if self.is_memory() { DataDirectory::in_memory() } else { DataDirectory(scratch()) }
+    }
+
+    fn start(&self, release: &Release, data: &DataDirectory, time: u64, cores: usize) -> Vec<Node> {
+        let clock = ShiftedClock::at(time);
+        let flags = format!("--scripts on {} {}", self.flags, word(&data.0));
+        if !self.is_cluster() {
+            return vec![Node::start(&clock, cores, &format!("-m 16 --memory-max 16 {flags}"))];
+        }
+        let key = scratch().join("key");
+        write_new(&key, release.text("input/cluster.key").as_bytes());
+        let cluster = format!("--cluster-key-file {} --leave-timeout 0", word(&key));
+        Node::cluster(&clock, |id| format!("-m 10 --memory-max 10 {cluster} {flags}/{id}"))
+    }
+
+    fn contents(&self, nodes: &[Node]) -> Facts {
+        let servers: Vec<_> = nodes.iter().map(|node| &node.server).collect();
+        let mut facts = inventory::items(&servers);
+        // Function libraries are stored beside snapshots only.
+        if !self.is_memory() {
+            facts.extend(inventory::functions(servers[0]));
+        }
+        facts
+    }
+
+    fn record(&self, release: &Release) {
+        let data = self.directory();
+        let mut nodes = self.start(release, &data, RECORDED_AT, 2);
+        let run = |name| execute(&nodes[0].server, &release.input(name));
+        run("small.txt");
+        run("large.txt");
+        if self.name.contains("-and-log") {
+            nodes.iter().for_each(|node| drop(call(&mut node.server.connect(), &["SAVE"])));
+        }
+        run("changes.txt");
+        if !self.is_cluster() {
+            run("standalone.txt");
+        }
+        release.write_facts(&format!("replies/{}.txt", self.name), &self.contents(&nodes));
+        nodes.iter().for_each(|node| node.server.signal(self.signal));
+        for node in &mut nodes {
+            assert_eq!(node.server.wait().success(), self.signal == "TERM");
+        }
+        release.pack(&format!("stored/{}", self.name), &data.0);
+    }
+
+    /// Opens the fixture `age` seconds after it was written.
+    fn open(&self, release: &Release, age: u64, cores: usize) {
+        let data = self.directory();
+        release.unpack(&format!("stored/{}", self.name), &data.0);
+        let nodes = self.start(release, &data, RECORDED_AT + age, cores);
+        let mut recorded = release.facts(&format!("replies/{}.txt", self.name));
+        recorded.retain(|fact| age < 86_400 || !fact.contains(" soon:"));
+        let current = self.contents(&nodes);
+        let what = format!("{}/stored/{} at {age} s, {cores} cores", release.name, self.name);
+        assert_subset(&what, &recorded, &current);
+        let is_key = |fact: &&String| fact.contains(" type => ");
+        let revived: Vec<_> = current.difference(&recorded).filter(is_key).collect();
+        assert!(revived.is_empty(), "{what} has deleted or expired keys: {revived:?}");
+    }
+
+    fn check(&self) {
+        for release in Release::all() {
+            self.open(&release, FIVE_MINUTES, 2);
+            self.open(&release, TEN_YEARS, 2);
+            if !self.is_cluster() {
+                self.open(&release, FIVE_MINUTES, 1);
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "writes the records of a release"]
+fn record() {
+    let release = &ringlane_harness::skip_unless!(Release::to_record(), "RINGLANE_RECORD");
+    let standalone = [SNAPSHOT, SNAPSHOT_LZ4, LOG, SNAPSHOT_AND_LOG, MEMORY, MEMORY_AFTER_CRASH];
+    for fixture in standalone.iter().chain(&[CLUSTER_SNAPSHOTS, CLUSTER_MEMORY, CLUSTER_LOGS]) {
+        fixture.record(release);
+    }
+}
+
+#[test]
+fn a_snapshot_opens_whole() {
+    SNAPSHOT.check();
+}
+
+#[test]
+fn a_compressed_snapshot_opens_whole() {
+    SNAPSHOT_LZ4.check();
+}
+
+#[test]
+fn a_write_ahead_log_opens_whole() {
+    LOG.check();
+}
+
+#[test]
+fn a_snapshot_with_a_log_opens_whole() {
+    SNAPSHOT_AND_LOG.check();
+}
+
+/// One test opens them in turn, because `/dev/shm` may be small.
+#[test]
+fn warm_restart_memory_opens_whole() {
+    [MEMORY, MEMORY_AFTER_CRASH, CLUSTER_MEMORY].iter().for_each(Fixture::check);
+}
+
+#[test]
+fn the_snapshots_of_a_cluster_open_whole() {
+    CLUSTER_SNAPSHOTS.check();
+}
+
+#[test]
+fn the_snapshots_and_logs_of_a_replicated_cluster_open_whole() {
+    CLUSTER_LOGS.check();
+}
