@@ -1,4 +1,4 @@
-//! The commands that look at one running node, its items and its settings (`docs/command-line.md`).
+//! Commands that inspect a running node, its items and its settings (`docs/reference/cli.md`).
 //!
 //! Each prints for people, or with `--json` for scripts, and the same through a client port and the admin port. What
 //! strangers have chosen, such as keys, never reaches a terminal as control characters.

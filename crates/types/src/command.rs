@@ -1,8 +1,8 @@
 //! What is known of a command besides how it is executed: one row in the table of its protocol.
 //!
-//! Decoding, permissions, replication, statistics, help and `docs/commands.md` read the same row, so
-//! that a command cannot be half defined. The tables themselves stand beside the decoders of their
-//! protocols, each with what only that protocol needs.
+//! Decoding, permissions, replication, statistics, help and `docs/reference/commands.md` read the
+//! same row, so that a command cannot be half defined. The tables themselves stand beside the
+//! decoders of their protocols, each with what only that protocol needs.
 
 /// One command of one protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

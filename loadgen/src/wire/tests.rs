@@ -50,7 +50,7 @@ fn values_answer(protocol: Protocol, workload: &Workload, asked: &[u64], found: 
     answer
 }
 
-/// Frames as `docs/protocol.md` draws them, for a quiet multiget or a plain get.
+/// Frames as `docs/reference/protocol.md` specifies them, for a quiet multiget or a plain get.
 fn binary_answer(workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
     let multi = asked.len() > 1;
     let mut answer = Vec::new();

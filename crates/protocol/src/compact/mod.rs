@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A plain GET is its header and its key, and a hit is its header and its value; everything else is
-//! announced by a flag and costs nothing if absent. `docs/protocol.md` specifies the protocol for
-//! client authors, with golden frames that a test reads; [`opcode`] is the one table of commands.
+//! announced by a flag and costs nothing if absent. `docs/reference/protocol.md` specifies the
+//! protocol for client authors, with test vectors; [`opcode`] is the one table of commands.
 //! Refused: big-endian numbers (all supported hosts are little-endian, and so are the clients), and
 //! a general list of tagged fields per request, which would make the decoder loop where it now
 //! tests a bit. HELLO is the exception: its answer is read once per connection and must be

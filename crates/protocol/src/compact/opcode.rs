@@ -1,7 +1,7 @@
 //! The one table of opcodes, flags and statuses of the compact binary protocol.
 //!
-//! Decoder, encoder and client use it; a test compares `docs/protocol.md` with it row by row. To
-//! add a command, add a line here and its operation in `operation` of the decoder.
+//! Decoder, encoder and client use it; a test compares `docs/reference/protocol.md` with it row by
+//! row. To add a command, add a line here and its operation in `operation` of the decoder.
 
 use crate::categories::{ADMIN, CONNECTION, FLUSH, READ, READ_KEY, READ_WRITE, WRITE, WRITE_KEY};
 use ringlane_types::call::Function;

@@ -1,4 +1,4 @@
-//! Items over HTTP/1.1 (RFC 9110 and 9112), for clients that have no library of a cache: `docs/http.md`.
+//! Items over HTTP/1.1 (RFC 9110 and 9112), specified in `docs/reference/http.md`.
 //!
 //! A request stands for one of memcached's commands, as an opcode of the classic binary protocol does, so rights,
 //! statistics and replication need no rows of their own. `head` finds what a request says, `route` what that
