@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ringlane_harness::users::{USERS, guard_users};
-use ringlane_harness::{Server, free_port, ringlane};
+use ringlane_harness::{Server, free_port, ringlane, wait_for};
 
 /// How long anything may take that is not to wait.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -169,11 +169,6 @@ fn who_guesses_and_runs_keeps_nobody_out_of_the_unix_socket() {
     assert_eq!(log_in(&mut local, "secret"), "STORED");
 }
 
-/// Has the server read its users again.
-fn hang_up(server: &Server) {
-    server.signal("HUP");
-}
-
 #[test]
 fn the_users_are_read_again_unless_they_are_wrong() {
     let path: PathBuf = Path::new(env!("CARGO_TARGET_TMPDIR")).join("reloaded.users");
@@ -181,10 +176,12 @@ fn the_users_are_read_again_unless_they_are_wrong() {
     // What an earlier run has left may be a pipe.
     let _ = fs::remove_file(&path);
     fs::copy(USERS, &path).expect("with its permissions");
-    let server = start(&["--auth-file", path.to_str().expect("UTF-8")]);
+    let file = path.to_str().expect("UTF-8");
+    let server = Server::listening(&["--cores", "2", "-m", "64", "--auth-file", file]);
+    let refusals = || server.log().matches("keeping the previous users").count();
     let reload = |users: &str| {
         fs::write(&path, users).expect("it is ours");
-        hang_up(&server);
+        server.signal("HUP");
     };
     let welcomes = |password: &str| log_in(&mut connect(&server), password) == "STORED";
     let comes_to = |password: &str| {
@@ -200,15 +197,17 @@ fn the_users_are_read_again_unless_they_are_wrong() {
     comes_to("second");
     assert!(!welcomes("secret"));
     user.write_all(b"mn\r\n").expect("who is in stays");
+    let before = refusals();
     reload("alice\n");
-    std::thread::sleep(Duration::from_millis(500));
+    wait_for("the file to be refused", || refusals() > before);
     assert!(welcomes("second"), "a wrong file changes nothing");
     fs::remove_file(&path).expect("it is ours");
     assert!(
         Command::new("mkfifo").args(["-m", "600"]).arg(&path).status().expect("mkfifo").success()
     );
-    hang_up(&server);
-    std::thread::sleep(Duration::from_millis(500));
+    let before = refusals();
+    server.signal("HUP");
+    wait_for("the pipe to be refused", || refusals() > before);
     assert!(welcomes("second"), "nor does a pipe to which nobody writes");
 }
 
@@ -221,7 +220,7 @@ fn nobody_waits_while_many_users_are_read_again() {
     let mut many: String = (0..60_000).map(|user| format!("u{user}:{user}\n")).collect();
     many += "alice:second\n";
     fs::write(&path, many).expect("it is ours");
-    hang_up(&server);
+    server.signal("HUP");
     let (mut stream, begun, mut answers) = (connect(&server), Instant::now(), 0);
     while log_in(&mut stream, "second") != "STORED" {
         stream.read_exact(&mut [0; 31]).expect("the rest of the line");

@@ -23,6 +23,12 @@ fn ask(client: &mut Client, words: &[&str]) -> Vec<String> {
     answer(client)
 }
 
+fn blocked_clients(server: &Server) -> u64 {
+    let info = server.connect().info("clients");
+    let count = info.lines().find_map(|line| line.strip_prefix("blocked_clients:"));
+    count.and_then(|count| count.parse().ok()).expect("INFO has the field")
+}
+
 #[test]
 fn clients_that_wait_with_further_requests_keep_no_long_element_from_others() {
     let server = Server::start(&["-t", "1", "-m", "64", "--connection-memory", "4MiB"]);
@@ -30,7 +36,7 @@ fn clients_that_wait_with_further_requests_keep_no_long_element_from_others() {
     assert_eq!(ask(&mut worker, &["RPUSH", "jobs", &job]), [":1"]);
     let mut hoarders: Vec<Client> = (0..400).map(|_| server.connect()).collect();
     hoarders.iter_mut().for_each(|client| client.send(&command(&["BLPOP", "never", "0"])));
-    std::thread::sleep(Duration::from_millis(500));
+    server.wait_for("all to block", |server| blocked_clients(server) == 400);
     for client in &mut hoarders {
         client.try_send(&command(&["PING"]).repeat(4500));
         ask(&mut worker, &["PING"]);
@@ -42,18 +48,11 @@ fn clients_that_wait_with_further_requests_keep_no_long_element_from_others() {
 fn who_waits_longest_is_served_first_and_whoever_has_left_loses_nothing() {
     let server = Server::start(&["-t", "2", "-m", "64"]);
     let mut producer = server.connect();
-    let mut waiting: Vec<Client> = (0..6)
-        .map(|_| {
-            let mut client = server.connect();
-            client.send(&command(&["BLPOP", "first", "second", "third", "0"]));
-            // So that their order is known.
-            std::thread::sleep(Duration::from_millis(30));
-            client
-        })
-        .collect();
+    let mut waiting: Vec<Client> =
+        (0..6).map(|_| waiter(&server, &["BLPOP", "first", "second", "third", "0"])).collect();
     drop(waiting.remove(1));
     drop(waiting.remove(0));
-    std::thread::sleep(Duration::from_millis(600));
+    server.wait_for("two to be gone", |server| blocked_clients(server) == 4);
     for (number, client) in waiting.iter_mut().enumerate() {
         let (key, value) = (["second", "third", "first"][number % 3], number.to_string());
         ask(&mut producer, &["RPUSH", key, &value]);
@@ -157,9 +156,9 @@ fn transactions_on_the_same_keys_hold_nobody_up() {
 
 /// A client that has probably begun to wait. If it has not, the tests still hold.
 fn waiter(server: &Server, words: &[&str]) -> Client {
-    let mut client = server.connect();
+    let (mut client, before) = (server.connect(), blocked_clients(server));
     client.send(&command(words));
-    std::thread::sleep(Duration::from_millis(50));
+    server.wait_for("the client to block", |server| blocked_clients(server) > before);
     client
 }
 

@@ -375,13 +375,15 @@ fn redis_in_cluster_mode_answers_as_the_conversation_says() {
 fn redis_answers(kind: Kind) {
     let mut arguments = Vec::new();
     let directory = scratch_dir(&format!("redis-{}", free_port()));
-    let file = directory.join("nodes.conf");
+    let (file, bus_port) = (directory.join("nodes.conf"), free_port().to_string());
     match kind {
         Kind::Plain => {}
         Kind::Guarded => arguments.extend(["--requirepass", "a-default"]),
         Kind::Cluster => {
             let file = file.to_str().expect("a name");
             arguments.extend(["--cluster-enabled", "yes", "--cluster-config-file", file]);
+            // The default, 10,000 above the port, may be taken.
+            arguments.extend(["--cluster-port", &bus_port]);
         }
     }
     let Some(server) = reference::redis(&arguments) else { return };
@@ -509,8 +511,11 @@ fn clients_wait_while_they_are_paused_but_not_for_long() {
         (0..4).map(|_| Connection::open(&server.address().to_string(), Form::Arrays)).collect();
     assert!(open[0].ask("CLIENT PAUSE 10001")[0].starts_with("-ERR "));
     let since = Instant::now();
+    assert_eq!(open[0].ask("CLIENT PAUSE 10000"), ["+OK"]);
+    assert!(since.elapsed() < Duration::from_secs(9), "the reply does not wait for the pause");
+    assert_eq!(open[0].ask("CLIENT UNPAUSE"), ["+OK"]);
+    let since = Instant::now();
     assert_eq!(open[0].ask("CLIENT PAUSE 1000"), ["+OK"]);
-    assert!(since.elapsed() < Duration::from_millis(900), "it is told at once");
     open.iter_mut().for_each(|connection| connection.send("INCR a"));
     open.iter_mut().for_each(|connection| drop(connection.next()));
     // The server's turn may have begun a moment before the command was sent.

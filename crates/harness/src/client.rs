@@ -111,6 +111,14 @@ impl Client {
         Some(value)
     }
 
+    /// One section of Redis's `INFO`, on a connection that has not used another protocol.
+    pub fn info(&mut self, section: &str) -> String {
+        self.send(&crate::resp::command(&["INFO", section]));
+        let header = self.line();
+        let length = header.strip_prefix('$').and_then(|length| length.parse::<usize>().ok());
+        String::from_utf8_lossy(&self.take(length.expect(&header) + 2)).into_owned()
+    }
+
     /// All of `stats`.
     pub fn stats(&mut self) -> HashMap<String, String> {
         self.stats_of("")

@@ -3,6 +3,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{self, Duration};
 
 use crate::server::core_state::CoreState;
@@ -12,6 +13,9 @@ use ringlane_sys::net_ring::Token;
 use ringlane_types::time::Instant;
 
 const LATER: Duration = Duration::from_secs(1);
+
+/// While set, no reply is due, so the test does not depend on how fast the machine is.
+static IS_HELD: AtomicBool = AtomicBool::new(false);
 
 /// Answers that are due at a time.
 #[derive(Debug, Default)]
@@ -25,6 +29,9 @@ impl CoreState {
 
     /// Gives the answers that are due.
     pub(in crate::server::core_state) fn answer_due(&mut self) {
+        if IS_HELD.load(Ordering::Relaxed) {
+            return;
+        }
         let now = self.now;
         for (_, token, sequence) in
             self.later.0.extract_if(.., |(at, ..)| *at <= now).collect::<Vec<_>>()
@@ -58,6 +65,7 @@ fn an_answer_may_come_a_second_later_and_holds_up_nothing_but_those_behind_it() 
         start_cores(config.clone(), listeners.collect(), 7).expect("io_uring is there");
 
     let (mut patient, mut other) = (connect(address), connect(address));
+    IS_HELD.store(true, Ordering::Relaxed);
     let begun = time::Instant::now();
     // Keys of both cores, before and behind the slow one.
     let sets: String = (0..20).map(|key| format!("set key{key} 0 0 1\r\nx\r\n")).collect();
@@ -74,15 +82,16 @@ fn an_answer_may_come_a_second_later_and_holds_up_nothing_but_those_behind_it() 
             if answer != *b"END\r\n" {
                 break answer;
             }
+            assert!(begun.elapsed() < ringlane_harness::PATIENCE, "key{key} is never stored");
         };
         assert_eq!(answer, *b"VALUE");
         expect(&mut other, &format!(" key{key} 0 1\r\nx\r\nEND\r\n"));
     }
-    assert!(begun.elapsed() < LATER, "the others were held up for {:?}", begun.elapsed());
     patient.set_nonblocking(true).expect("a socket");
     let early = patient.read(&mut [0]).map_err(|error| error.kind());
     assert_eq!(early, Err(ErrorKind::WouldBlock), "nothing overtakes it");
     patient.set_nonblocking(false).expect("a socket");
+    IS_HELD.store(false, Ordering::Relaxed);
     expect(
         &mut patient,
         &format!("LATER\r\n{}VALUE key7 0 1\r\nx\r\nEND\r\n", "STORED\r\n".repeat(20)),
