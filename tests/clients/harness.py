@@ -5,24 +5,32 @@ Only flags that memcached has too are used, so that the same tests run against i
 """
 
 import contextlib
-import itertools
+import fcntl
 import os
 import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 
 MIB = 1 << 20
 
 
-# Below the ports that the kernel gives to outgoing connections. Other processes begin elsewhere.
-PORTS = (10_000 + number % 10_000 for number in itertools.count(os.getpid() * 997))
+def next_port():
+    """Advances the counter that all running tests share; see crates/harness/src/ports.rs."""
+    directory = os.path.join(tempfile.gettempdir(), f"ringlane-tests-{os.getuid()}")
+    os.makedirs(directory, exist_ok=True)
+    with open(os.open(os.path.join(directory, "ports"), os.O_RDWR | os.O_CREAT, 0o644), "r+b") as counter:
+        fcntl.flock(counter, fcntl.LOCK_EX)
+        value = int.from_bytes(counter.read(8), "little")
+        os.pwrite(counter.fileno(), (value + 1).to_bytes(8, "little"), 0)
+    return 20_000 + value % 12_000
 
 
 def free_port():
     """One that nobody listens on, and that this process has not been given before."""
-    for port in PORTS:
+    for port in iter(next_port, None):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
             return port
@@ -75,10 +83,9 @@ class Server:
 
     def rss_bytes(self):
         with open(f"/proc/{self.process.pid}/status") as status:
-            for line in status:
-                if line.startswith("VmRSS:"):
-                    return int(line.split()[1]) << 10
-        raise AssertionError("no VmRSS")
+            sizes = {line.split()[0]: int(line.split()[1]) << 10 for line in status if line.endswith(" kB\n")}
+        # An unoptimised build has several times the code of a release; the excess does not count.
+        return sizes["VmRSS:"] - max(0, sizes["RssFile:"] - 12 * MIB)
 
     def stop(self):
         """Asks it to end, and says how it did."""

@@ -50,7 +50,11 @@ def cluster(binary, copies, write=None, read=None, count=3, more=(), memory_mib=
 
 
 def is_ready(node, count):
-    facts = ask(node.redis_port, "CLUSTER INFO")
+    try:
+        facts = ask(node.redis_port, "CLUSTER INFO")
+    except ConnectionRefusedError:
+        # A starting node opens this port after its main port.
+        return False
     return "cluster_state:ok" in facts and f"cluster_size:{count}\r" in facts
 
 

@@ -2,9 +2,10 @@
 //! [`require!`], if the server is not installed. An installed server that does not start fails the
 //! test.
 
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::{Server, free_port, has_tool, require};
+use crate::{Server, free_port, has_tool, repository, require};
 
 /// The release of memcached whose replies the transcripts record.
 const MEMCACHED_RECORDED: &str = "memcached 1.6.18";
@@ -12,18 +13,24 @@ const MEMCACHED_RECORDED: &str = "memcached 1.6.18";
 /// Starts `redis-server` on a free port, without automatic snapshots.
 pub fn redis(flags: &[&str]) -> Option<Server> {
     require!(has_tool("redis-server"), "redis-server");
-    Some(redis_compatible("redis-server", flags))
+    Some(redis_compatible(Command::new("redis-server"), flags))
 }
 
 /// Like [`redis`], for `valkey-server`.
 pub fn valkey(flags: &[&str]) -> Option<Server> {
-    require!(has_tool("valkey-server"), "valkey-server");
-    Some(redis_compatible("valkey-server", flags))
+    // `.ci/run tools` unpacks valkey-tools, whose checker is the server under another name.
+    let unpacked = repository().join("target/ci/debian/usr/bin/valkey-check-rdb");
+    require!(has_tool("valkey-server") || unpacked.exists(), "valkey-server");
+    let mut command =
+        Command::new(if unpacked.exists() { unpacked } else { "valkey-server".into() });
+    command.arg0("valkey-server");
+    Some(redis_compatible(command, flags))
 }
 
-fn redis_compatible(program: &str, flags: &[&str]) -> Server {
-    let (mut command, port) = (Command::new(program), free_port());
+fn redis_compatible(mut command: Command, flags: &[&str]) -> Server {
+    let port = free_port();
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
+    command.args(["--logfile", "/dev/stderr"]);
     Server::spawn(command.args(flags), port)
 }
 
