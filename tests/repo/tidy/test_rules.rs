@@ -4,9 +4,6 @@ use super::{HARNESS, Source, has_path};
 
 /// A module is in the file that its name gives. Shared test code belongs in a crate.
 pub fn path_attributes(source: &Source, breaches: &mut Vec<String>) {
-    if source.path.starts_with("fuzz/") {
-        return;
-    }
     for (number, line) in source.code() {
         let line = line.trim_start();
         if line.starts_with("#[") && (line.contains("[path =") || line.contains(" path =")) {
