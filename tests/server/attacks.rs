@@ -34,6 +34,11 @@ fn figure(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
 }
 
+/// The limit on the bystander's p99 latency, if one is set. The attacks then run one at a time.
+fn p99_max() -> Option<Duration> {
+    figure("RINGLANE_ATTACK_P99_MILLIS").map(Duration::from_millis)
+}
+
 /// Whether this attack is asked for.
 fn is_wanted(attack: &&Attack) -> bool {
     std::env::var("RINGLANE_ATTACK").map_or(true, |words| attack.name.contains(&words))
@@ -79,8 +84,7 @@ impl Campaign {
 }
 
 fn once(attacks: &[Attack]) {
-    // The bystander must be disturbed by this attack alone.
-    let _cpu = cpu::exclusive();
+    let _cpu = p99_max().map(|_| cpu::exclusive());
     let mut noise = Noise::new(ringlane_seeded::seed());
     let mut campaign = Campaign::default();
     attacks.iter().filter(is_wanted).for_each(|attack| campaign.run(attack, &mut noise));
@@ -100,6 +104,12 @@ fn resets_and_half_closes() {
 #[test]
 fn floods_of_requests() {
     once(&floods::ATTACKS);
+}
+
+#[test]
+#[ignore = "full tier: about a minute of CPU time"]
+fn floods_of_the_longest_lines() {
+    once(&floods::SLOW_ATTACKS);
 }
 
 #[test]
@@ -131,12 +141,13 @@ fn outsiders_at_the_cluster_ports() {
 #[ignore = "full tier: repeats all attacks for RINGLANE_ATTACK_SECONDS"]
 fn all_of_them_for_as_long_as_asked() {
     let seconds = figure("RINGLANE_ATTACK_SECONDS").unwrap_or(60);
-    let _cpu = cpu::exclusive();
+    let _cpu = p99_max().map(|_| cpu::exclusive());
     let mut noise = Noise::new(ringlane_seeded::seed());
-    let lists: [&[Attack]; 8] = [
+    let lists: [&[Attack]; 9] = [
         &stalls::ATTACKS,
         &resets::ATTACKS,
         &floods::ATTACKS,
+        &floods::SLOW_ATTACKS,
         &limits::ATTACKS,
         &channels::ATTACKS,
         &collections::ATTACKS,

@@ -82,6 +82,7 @@ fn go_redis_does_its_everyday_work_and_outlives_a_kill() {
 }
 
 #[test]
+#[ignore = "full tier: compiles the client"]
 fn redis_rs_does_its_everyday_work_and_outlives_a_kill() {
     run("everyday_rust.py");
 }
@@ -118,21 +119,25 @@ fn web_frameworks_keep_their_caches_here() {
 }
 
 #[test]
+#[ignore = "full tier: job queue framework"]
 fn celery_does_each_task_once_although_a_worker_is_killed() {
     run("jobs_celery.py");
 }
 
 #[test]
+#[ignore = "full tier: job queue framework"]
 fn rq_does_each_job_once() {
     run("jobs_rq.py");
 }
 
 #[test]
+#[ignore = "full tier: job queue framework"]
 fn sidekiq_does_each_job_once() {
     run("jobs_sidekiq.py");
 }
 
 #[test]
+#[ignore = "full tier: job queue framework"]
 fn bullmq_does_each_job_once_and_tells_of_it() {
     run("jobs_bullmq.py");
 }
@@ -143,11 +148,13 @@ fn locks_exclude_and_rate_limits_hold() {
 }
 
 #[test]
+#[ignore = "full tier: a million members"]
 fn a_million_players_have_their_ranks() {
     run("leaderboard.py");
 }
 
 #[test]
+#[ignore = "full tier: Django's own test suite"]
 fn djangos_own_tests_of_its_caches_pass() {
     run("django_suite.py");
 }
@@ -173,6 +180,7 @@ fn pylibmc_is_served_through_a_tunnel_that_verifies_certificates() {
 }
 
 #[test]
+#[ignore = "full tier: starts a browser"]
 fn the_console_works_in_a_browser() {
     run("console.py");
 }

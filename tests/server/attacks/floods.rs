@@ -14,7 +14,7 @@ pub const ATTACKS: [Attack; 12] = [
     Attack { name: "the smallest commands", setup: Setup::Plain, run: smallest },
     Attack { name: "silent stores of text", setup: Setup::Plain, run: silent_text },
     Attack { name: "silent requests of binary", setup: Setup::Plain, run: silent_binary },
-    Attack { name: "the longest lines", setup: Setup::Plain, run: longest_lines },
+    Attack { name: "long lines", setup: Setup::Plain, run: |scene, _| lines(scene, 512 << 10) },
     Attack {
         name: "a long line with long values",
         setup: Setup::Plain,
@@ -28,6 +28,13 @@ pub const ATTACKS: [Attack; 12] = [
     Attack { name: "pipelines of long values", setup: Setup::Plain, run: long_pipelines },
     Attack { name: "long stores for the other core", setup: Setup::Plain, run: foreign_stores },
 ];
+
+/// Twenty million lookups, which take an unoptimised server about a minute.
+pub const SLOW_ATTACKS: [Attack; 1] = [Attack {
+    name: "the longest lines",
+    setup: Setup::Plain,
+    run: |scene, _| lines(scene, 8 << 20),
+}];
 
 /// How long a flood lasts.
 const SPAN: Duration = Duration::from_millis(1200);
@@ -73,16 +80,17 @@ fn silent_binary(scene: &Scene, _: &mut Noise) {
     });
 }
 
-/// Eight megabytes of keys that nobody has, all of one core, asked on both.
-fn longest_lines(scene: &Scene, _: &mut Noise) {
+/// Lines of nearly `bytes` bytes of missing keys, which belong to one core and are sent to both.
+fn lines(scene: &Scene, bytes: usize) {
     let letters = [b'a', b'b', b'c', b'd', b'e', b'f', b'g', b'h'];
     for core in 0..2 {
         for letter in &letters[..2] {
-            let line = [&b"get "[..], &[*letter, b' '].repeat((4 << 20) - 64), b"z\r\n"].concat();
+            let line = [&b"get "[..], &[*letter, b' '].repeat(bytes / 2 - 64), b"z\r\n"].concat();
             exchange(&mut scene.connect(core), &line, b"END\r\n");
         }
     }
-    let line = [&b"get "[..], &letters.map(|it| [it, b' ']).concat().repeat(500_000), b"z\r\n"];
+    let line =
+        [&b"get "[..], &letters.map(|it| [it, b' ']).concat().repeat(bytes / 16 - 64), b"z\r\n"];
     exchange(&mut scene.connect(0), &line.concat(), b"END\r\n");
 }
 

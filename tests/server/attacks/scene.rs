@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::{Client, Noise, Server, free_port, free_ports, judges};
+use ringlane_harness::{Client, Noise, Server, free_port, free_ports, judges, private_file};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::{Opcode, Topology};
 use socket2::{Domain, SockRef, Socket, Type};
 
-use super::figure;
+use super::p99_max;
 
 /// Memory for items of every server here.
 const MEMORY_BYTES: u64 = 64 << 20;
@@ -145,8 +145,8 @@ impl Scene {
         let [admin, cluster] = [free_port(), free_port()].map(loopback);
         let (shards, admin_text) = (shard_ports.to_string(), admin.to_string());
         let cluster_text = cluster.to_string();
-        let key = scratch.join("attacks.key");
-        write_secret(&key);
+        let key =
+            private_file(&format!("attacks-{}.key", admin.port()), "the cluster key of the node\n");
         let key = key.to_str().expect("a path in UTF-8");
         let mut flags = vec!["-m", "64", "--shard-ports", &shards, "--admin", &admin_text];
         let parallel = std::thread::available_parallelism().map_or(1, |count| count.get());
@@ -310,7 +310,10 @@ impl Scene {
         let (waits, attacked) = bystander.watch(forgotten, || {
             std::thread::scope(|scope| {
                 let attacking = scope.spawn(|| {
-                    give_way();
+                    // Otherwise the tests that run beside this one would starve the attack.
+                    if p99_max().is_some() {
+                        give_way();
+                    }
                     (attack.run)(self, noise);
                 });
                 attacking.join()
@@ -388,8 +391,7 @@ impl Scene {
             assert!(peak <= stated, "{} MiB at most; {figures}", stated >> 20);
         }
         assert!(figures.max <= HANG, "the server hangs; {figures}");
-        if let Some(millis) = figure("RINGLANE_ATTACK_P99_MILLIS") {
-            let p99_max = Duration::from_millis(millis);
+        if let Some(p99_max) = p99_max() {
             assert!(figures.p99 <= p99_max, "{p99_max:?} at most; {figures}");
         }
     }
@@ -411,13 +413,6 @@ fn give_way() {
     if !idle.is_ok_and(|status| status.success()) {
         let _ = rustix::process::setpriority_process(None, 19);
     }
-}
-
-fn write_secret(path: &Path) {
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut options = std::fs::OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
-    file.expect("a file").write_all(b"a secret of the attacked node\n").expect("a file");
 }
 
 pub fn loopback(port: u16) -> SocketAddr {

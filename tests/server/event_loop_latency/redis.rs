@@ -1,9 +1,11 @@
 //! Each command of Redis' table at its largest.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Server, free_port};
+use ringlane_harness::{Client, Server, cpu, free_port};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::resp::RespCommand::*;
 use ringlane_types::command::Categories;
@@ -382,17 +384,19 @@ fn prepare(server: &Server) {
     if server.stat("curr_items") < 200_000 {
         fill(&mut server.connect(), 200_000);
     }
-    let commands = [
-        "DEL new number counter",
-        "SET million {value}",
-        "SET long {value}",
-        "SET some {channel}",
-        "SET more {channel}",
-        "MSET {keys}",
-        "SET {key} 1",
-    ];
-    converse(server, &commands.map(encode).concat());
-    converse(server, &collections::PREPARED.map(encode).concat());
+    static COMMANDS: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
+        let strings = [
+            "DEL new number counter",
+            "SET million {value}",
+            "SET long {value}",
+            "SET some {channel}",
+            "SET more {channel}",
+            "MSET {keys}",
+            "SET {key} 1",
+        ];
+        [strings.map(encode).concat(), collections::PREPARED.map(encode).concat()]
+    });
+    COMMANDS.iter().for_each(|commands| converse(server, commands));
 }
 
 /// Whether a command leaves everything as it is.
@@ -403,12 +407,13 @@ fn changes_nothing(command: RespCommand) -> bool {
 
 #[test]
 fn each_command_of_redis_is_short_turns_at_its_largest() {
+    let _cpu = cpu::shared();
     let (server, _subscribers) = crowded();
-    prepare(&server);
+    let is_changed = Cell::new(true);
     let mut too_long = Vec::new();
     for &command in RespCommand::ALL {
         let prepare = || {
-            if !changes_nothing(command) {
+            if is_changed.replace(!changes_nothing(command)) {
                 prepare(&server);
             }
         };
@@ -419,7 +424,6 @@ fn each_command_of_redis_is_short_turns_at_its_largest() {
                 too_long.push((line, longest));
             }
         }
-        prepare();
     }
     assert!(too_long.is_empty(), "{too_long:?}");
 }
