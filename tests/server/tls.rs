@@ -269,7 +269,10 @@ fn unusable_settings_are_refused_in_one_sentence() {
         (format!("-Z -o ssl_chain_cert={node},ssl_key={other}"), "is not the key of"),
         (format!("-Z -o ssl_chain_cert={node},ssl_verify_mode=2"), "give --tls-ca"),
         (format!("-Z --tls-cert {node},{other} --tls-key {node}"), "one key per certificate"),
-        (format!("-Z --tls-cert {node} --tls-ca {file} --tls-crl {file}"), "no whole revocation"),
+        (
+            format!("-Z --tls-cert {node} --tls-ca {file} --tls-crl {file}"),
+            "no complete revocation",
+        ),
         (format!("-Z --tls-cert {node} --tls-ca {file} --tls-user cn"), "give --auth-file"),
         (format!("-Z --tls-cert {node} --tls-protocols 1.1"), "use 1.2"),
         (format!("--admin-tls --tls-cert {node}"), "give --admin"),
