@@ -89,7 +89,7 @@ const LINES_MAX: usize = 600;
 const LONGER: &str = "//! Longer than 600 lines: ";
 
 /// All that may lie at the top of the repository.
-const TOP_LEVEL: [&str; 29] = [
+const TOP_LEVEL: [&str; 30] = [
     ".cargo",
     ".ci",
     ".config",
