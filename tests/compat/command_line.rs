@@ -41,7 +41,8 @@ fn is_recognised(line: &str) -> bool {
     let try_word = |word| run(&format!("{} {word} --help --help", &command["ringlane".len()..]));
     let made_up = if word.starts_with('-') { "--zzzzzz" } else { "zzzzzz" };
     let unknown = String::from_utf8(try_word(made_up).stderr).unwrap();
-    let (start, _) = unknown.split_once(made_up).expect("the error names the unknown word");
+    // The error names another word if the subcommand itself is gone.
+    let Some((start, _)) = unknown.split_once(made_up) else { return false };
     !try_word(word).stderr.starts_with(format!("{start}{word}").as_bytes())
 }
 
