@@ -43,7 +43,7 @@ fn waiter(node: &Node, words: &str) -> Client {
 
 #[test]
 fn every_kind_of_wait_is_ended_through_any_node() {
-    for flags in [&["--cpus", "0,0"][..], &THREE_COPIES] {
+    for flags in [&["--cpus", "{cpu},{cpu}"][..], &THREE_COPIES] {
         let cluster = Cluster::form(3, flags);
         let mut producer = cluster.nodes[0].client();
         for (wait, write, expected) in [

@@ -260,5 +260,7 @@ fn every_command_works_through_every_node_with_three_copies() {
 
 #[test]
 fn every_command_works_between_nodes_of_two_cores() {
-    every_command_works_through_every_node(&[&THREE_COPIES[..], &["--cpus", "0,0"]].concat());
+    every_command_works_through_every_node(
+        &[&THREE_COPIES[..], &["--cpus", "{cpu},{cpu}"]].concat(),
+    );
 }

@@ -13,7 +13,7 @@ const KEYS: usize = 40;
 /// The first, which memcached's protocols use, and others.
 const DATABASES: [u8; 3] = [0, 5, 15];
 
-const PINNED: [&str; 4] = ["--pinned-databases", "4-5", "--cpus", "0,0"];
+const PINNED: [&str; 4] = ["--pinned-databases", "4-5", "--cpus", "{cpu},{cpu}"];
 
 /// What a node answers to a command of Redis' protocol: a line, or the string that it announces.
 fn ask(client: &mut Client, words: &[&str]) -> String {

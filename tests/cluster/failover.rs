@@ -11,18 +11,21 @@ use crate::load::{Load, Plan};
 
 const PLAN: Plan = Plan { clients: 4, keys: 50, may_miss: false };
 
-/// Longest time without service for any key after a node was killed.
+/// Longest time without service for any key after a node was killed. The tests that check it
+/// use the default timers.
 const GAP_MAX: Duration = Duration::from_secs(3);
 
 #[test]
 fn a_killed_node_costs_no_acknowledged_write_and_is_filled_when_it_is_back() {
-    let mut cluster = Cluster::form(3, &THREE_COPIES);
+    let mut cluster = Cluster::form_with_default_timers(3, &THREE_COPIES);
     let others = cluster.addresses()[..2].to_vec();
     let load = Load::start("kill", &others, PLAN);
     load.run_for_requests(1000);
     cluster.nodes[2].kill();
     let killed = Instant::now();
-    std::thread::sleep(Duration::from_secs(4));
+    cluster.wait_state(2, "dead");
+    // The next requests come after the limit, so none of them may fail.
+    std::thread::sleep(GAP_MAX.saturating_sub(killed.elapsed()));
     load.run_for_requests(1000);
     let restarted = Instant::now();
     cluster.nodes[2].start();
@@ -125,7 +128,7 @@ fn requests_that_wait_for_a_hung_replica_share_one_timeout() {
 
 #[test]
 fn with_one_copy_a_killed_node_costs_its_own_keys_only() {
-    let mut cluster = Cluster::form(3, &[]);
+    let mut cluster = Cluster::form_with_default_timers(3, &[]);
     let others = cluster.addresses()[..2].to_vec();
     let load = Load::start("alone", &others, Plan { may_miss: true, ..PLAN });
     load.run_for_requests(1000);
@@ -148,7 +151,7 @@ fn with_one_copy_a_killed_node_costs_its_own_keys_only() {
 
 #[test]
 fn five_nodes_lose_one_and_nothing_else() {
-    let mut cluster = Cluster::form(5, &THREE_COPIES);
+    let mut cluster = Cluster::form_with_default_timers(5, &THREE_COPIES);
     let load = Load::start("five", &cluster.addresses()[1..], Plan { keys: 100, ..PLAN });
     load.run_for_requests(500);
     cluster.nodes[0].kill();

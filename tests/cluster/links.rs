@@ -12,7 +12,7 @@ const LINKS: usize = 5;
 /// Starts the node `id` at `ip`. It looks for a member at `join`.
 fn start(id: &str, ip: Ipv4Addr, join: Ipv4Addr, flags: &[&str]) -> Node {
     let join = format!("{join}:{CLUSTER_PORT}");
-    let usual = ["-m", "64", "--cpus", "0,0", "--log", "debug", "--join", &join];
+    let usual = ["-m", "64", "--cpus", "{cpu},{cpu}", "--log", "debug", "--join", &join];
     let mut node = Node::new_at(ip, &[], id, None, &[&usual, flags].concat());
     node.start();
     node

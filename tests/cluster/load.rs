@@ -69,7 +69,8 @@ impl Record {
 fn value(key: &str, number: u64) -> Vec<u8> {
     let mut text = format!("{key} {number} ").into_bytes();
     let bytes = (number * 7919 + key.len() as u64) % VALUE_BYTES_MAX;
-    text.extend((0..bytes).map(|at| b'a' + ((number + at) % 26) as u8));
+    let letters = b"abcdefghijklmnopqrstuvwxyz".repeat(bytes as usize / 26 + 2);
+    text.extend_from_slice(&letters[(number % 26) as usize..][..bytes as usize]);
     text
 }
 

@@ -36,7 +36,7 @@ fn sorted(mut all: Vec<String>) -> Vec<String> {
 
 /// One copy on three nodes, and three on four: some node has no copy, and some core not the key.
 fn clusters() -> impl Iterator<Item = Cluster> {
-    let flags = |copies: &[&'static str]| [copies, &["--cpus", "0,0"]].concat();
+    let flags = |copies: &[&'static str]| [copies, &["--cpus", "{cpu},{cpu}"]].concat();
     let kinds = [(3, flags(&[])), (4, flags(&THREE_COPIES))];
     kinds.into_iter().map(|(count, flags)| Cluster::form(count, &flags))
 }

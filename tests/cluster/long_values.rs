@@ -16,7 +16,9 @@ use crate::THREE_COPIES;
 const LONG: usize = (1 << 20) - 200;
 
 fn value(key: &str) -> Vec<u8> {
-    key.bytes().cycle().take(LONG).collect()
+    let mut value = key.as_bytes().repeat(LONG.div_ceil(key.len()));
+    value.truncate(LONG);
+    value
 }
 
 /// What `get` answers: the value, or the line in its place.

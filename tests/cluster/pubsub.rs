@@ -25,7 +25,7 @@ fn expect(client: &mut Client, lines: &[&str]) {
 
 #[test]
 fn a_publisher_waits_for_a_full_link_and_each_message_crosses_it_once() {
-    let flags = ["--cpus", "0,0", "--link-queue", "1MiB", "--subscriber-queue", "32MiB"];
+    let flags = ["--cpus", "{cpu},{cpu}", "--link-queue", "1MiB", "--subscriber-queue", "32MiB"];
     let cluster = Cluster::form(2, &[&flags[..], &["--connection-memory", "1GiB"]].concat());
     let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[1].client());
     send(&mut subscriber, &["SUBSCRIBE", "news"]);
@@ -84,7 +84,7 @@ fn a_publisher_goes_on_when_a_node_that_hangs_is_declared_dead() {
 
 #[test]
 fn every_subscriber_of_every_node_gets_each_message_once_and_in_order() {
-    let cluster = Cluster::form(3, &["--cpus", "0,0"]);
+    let cluster = Cluster::form(3, &["--cpus", "{cpu},{cpu}"]);
     let nodes = || cluster.up().flat_map(|node| std::iter::repeat_n(node, SUBSCRIBERS));
     let mut subscribers: Vec<Client> = nodes().map(|node| node.client()).collect();
     for subscriber in &mut subscribers {

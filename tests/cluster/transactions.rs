@@ -13,7 +13,7 @@ const BANKS: usize = 8;
 /// Sends commands with spaces between their words, and returns the lines of the last one's answer, without lengths.
 pub fn say(client: &mut Client, commands: &[&str]) -> Vec<String> {
     let encoded = |line: &&str| command(&line.split(' ').collect::<Vec<_>>());
-    client.send(&commands.iter().flat_map(encoded).collect::<Vec<_>>());
+    client.send(&commands.iter().map(encoded).collect::<Vec<_>>().concat());
     commands.iter().map(|_| answer(client)).last().expect("there is a command")
 }
 
@@ -36,7 +36,7 @@ fn transfer(client: &mut Client, bank: usize) -> Option<(i64, i64)> {
 
 #[test]
 fn clients_of_all_nodes_see_each_transaction_whole_and_lose_none() {
-    let flags = [&THREE_COPIES[..], &["--cpus", "0,0"]].concat();
+    let flags = [&THREE_COPIES[..], &["--cpus", "{cpu},{cpu}"]].concat();
     let cluster = Cluster::form(4, &flags);
     let clients: Vec<Client> = cluster.up().map(|node| node.client()).collect();
     let count = |mut client: Client| {
@@ -111,7 +111,7 @@ impl Drop for Ending<'_> {
 
 #[test]
 fn keys_of_several_tags_are_performed_tag_by_tag_where_that_is_allowed() {
-    let flags = [&THREE_COPIES[..], &["--cpus", "0,0", "--split-transactions"]].concat();
+    let flags = [&THREE_COPIES[..], &["--cpus", "{cpu},{cpu}", "--split-transactions"]].concat();
     let cluster = Cluster::form(4, &flags);
     let mut client = cluster.nodes[0].client();
     let value = |key: usize| key.to_string().repeat(if key % 100 == 7 { 50_000 } else { 1 });

@@ -13,7 +13,7 @@ const ONE_OF_THREE: [&str; 6] = ["--replicas", "3", "--write-quorum", "1", "--re
 
 #[test]
 fn all_replicas_are_counted_after_writes_of_any_kind_through_any_node() {
-    let flags = [&THREE_COPIES[..], &["--cpus", "0,0"]].concat();
+    let flags = [&THREE_COPIES[..], &["--cpus", "{cpu},{cpu}"]].concat();
     let cluster = Cluster::form(4, &flags);
     let long = format!("SET long {}", "x".repeat(300_000));
     let writes: [&[&str]; 7] = [

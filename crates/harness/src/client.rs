@@ -77,8 +77,7 @@ impl Client {
     /// Sends a line and reads one.
     #[track_caller]
     pub fn ask(&mut self, line: &str) -> String {
-        self.send(line.as_bytes());
-        self.send(b"\r\n");
+        self.send(format!("{line}\r\n").as_bytes());
         self.line()
     }
 

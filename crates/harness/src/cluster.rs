@@ -1,10 +1,21 @@
 //! A cluster of real processes, each node at an address of its own.
+//!
+//! Nodes probe each other four times as often as by default, so gossip spreads and a killed node is
+//! detected sooner. A silent node still gets the default `--dead-after`, so a busy machine causes
+//! no more false deaths. A test that sets either flag, or that calls
+//! [`Cluster::form_with_default_timers`], gets no such setting.
+//!
+//! By default every node would pin its first core to the first CPU, and the other CPUs would idle.
+//! The harness gives each node a CPU instead: a node with `-t 1` is pinned to it, and `{cpu}` in a
+//! flag stands for it, as in `--cpus {cpu},{cpu}`.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
+
+use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::{Client, PATIENCE, Process, loopback, ringlane_by, wait_for};
 
@@ -14,6 +25,8 @@ const CLIENT_PORT: u16 = 11311;
 const ADMIN_PORT: u16 = 9310;
 /// Where every node takes other nodes.
 pub const CLUSTER_PORT: u16 = 7100;
+/// The setting that shortens the waits of tests.
+const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 
 /// One node, running or not; killed when dropped.
 pub struct Node {
@@ -22,6 +35,7 @@ pub struct Node {
     ip: Ipv4Addr,
     prefix: Vec<String>,
     flags: Vec<String>,
+    has_fast_probes: bool,
     process: Option<Process>,
     stopped: bool,
     was_killed: bool,
@@ -34,6 +48,14 @@ pub struct Cluster {
     /// All that were ever started, in that order.
     pub nodes: Vec<Node>,
     flags: Vec<String>,
+    has_default_timers: bool,
+}
+
+/// One of the allowed CPUs. Nodes with consecutive addresses get different ones.
+fn cpu_of(ip: Ipv4Addr) -> usize {
+    let allowed = sched_getaffinity(None).expect("a thread can read its affinity");
+    let cpus: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).collect();
+    cpus[ip.to_bits() as usize % cpus.len()]
 }
 
 impl Node {
@@ -50,9 +72,18 @@ impl Node {
         join: Option<&Node>,
         flags: &[&str],
     ) -> Self {
+        let has_fast_probes =
+            !flags.contains(&"--probe-period") && !flags.contains(&"--dead-after");
         let mut flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
         if let Some(member) = join {
             flags.extend(["--join".into(), format!("{}:{CLUSTER_PORT}", member.ip)]);
+        }
+        let cpu = cpu_of(ip).to_string();
+        flags.iter_mut().for_each(|flag| *flag = flag.replace("{cpu}", &cpu));
+        let has_one_core =
+            flags.windows(2).rfind(|it| it[0] == "-t").is_some_and(|it| it[1] == "1");
+        if has_one_core && !flags.iter().any(|flag| flag == "--cpus") {
+            flags.extend(["--cpus".into(), cpu]);
         }
         let prefix = prefix.iter().map(|word| (*word).to_owned()).collect();
         Self {
@@ -60,6 +91,7 @@ impl Node {
             ip,
             prefix,
             flags,
+            has_fast_probes,
             process: None,
             stopped: false,
             was_killed: false,
@@ -84,6 +116,9 @@ impl Node {
             .args(&self.flags);
         if !self.flags.iter().any(|flag| flag == "--log") {
             command.args(["--log", "info"]);
+        }
+        if self.has_fast_probes {
+            command.args(FAST_PROBES);
         }
         self.forget_process();
         self.stopped = false;
@@ -221,8 +256,17 @@ impl Drop for Node {
 impl Cluster {
     /// Starts `count` nodes and waits until they are one cluster.
     pub fn form(count: usize, flags: &[&str]) -> Self {
+        Self::form_with(count, flags, false)
+    }
+
+    /// Like [`Self::form`], with the failure detection that users get by default.
+    pub fn form_with_default_timers(count: usize, flags: &[&str]) -> Self {
+        Self::form_with(count, flags, true)
+    }
+
+    fn form_with(count: usize, flags: &[&str], has_default_timers: bool) -> Self {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let mut cluster = Self { nodes: Vec::new(), flags };
+        let mut cluster = Self { nodes: Vec::new(), flags, has_default_timers };
         for _ in 0..count {
             cluster.grow();
         }
@@ -238,7 +282,7 @@ impl Cluster {
 
     /// A cluster of nodes that run, once they are one.
     pub fn joined(nodes: Vec<Node>) -> Self {
-        let cluster = Self { nodes, flags: Vec::new() };
+        let cluster = Self { nodes, flags: Vec::new(), has_default_timers: false };
         cluster.wait_ready();
         cluster
     }
@@ -254,6 +298,7 @@ impl Cluster {
         }
         let id = format!("n{}", self.nodes.len());
         let mut node = Node::new(&id, self.nodes.first(), &flags);
+        node.has_fast_probes &= !self.has_default_timers;
         node.start();
         self.nodes.push(node);
     }

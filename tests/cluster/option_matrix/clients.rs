@@ -287,7 +287,8 @@ impl Speaker {
         while self.received.len() < count {
             self.more()?;
         }
-        Ok(self.received.drain(..count).collect())
+        let rest = self.received.split_off(count);
+        Ok(std::mem::replace(&mut self.received, rest))
     }
 
     fn line(&mut self) -> Result<String, String> {
