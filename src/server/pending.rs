@@ -109,6 +109,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(cases(48, 256)))]
+
         #[test]
         fn what_is_left_is_what_came_without_what_was_used(
             steps in prop::collection::vec((0usize..40_000, 0.0f64..1.0), 1..60),

@@ -56,7 +56,9 @@ fn collections_lose_and_double_nothing_acknowledged_whatever_fails() {
 #[test]
 fn without_faults_hardly_a_collection_is_copied() {
     let calm = |seed| Options { collections: true, shards: true, ..Options::without_faults(seed) };
-    let totals = run_seeds(1, if cfg!(debug_assertions) { 4 } else { 40 }, calm).0;
+    let totals =
+        run_seeds(1, if cfg!(debug_assertions) { ringlane_seeded::cases(2, 4) } else { 40 }, calm)
+            .0;
     println!("{totals:?}");
     assert!(totals.acknowledged > 1000 && totals.unclear * 500 < totals.acknowledged);
     assert!(totals.collections_copied * 100 < totals.acknowledged, "{totals:?}");

@@ -55,7 +55,7 @@ fn command() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(cases(32, 128)))]
 
     #[test]
     fn any_number_of_cores_and_any_cut_give_the_same_answers(

@@ -33,6 +33,7 @@ mod world;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use options::{Figures, Options, Sabotage};
+use ringlane_seeded::cases;
 use world::World;
 
 fn setting(name: &str) -> Option<u64> {
@@ -124,8 +125,11 @@ fn promises_hold_while_the_quorums_change() {
 
 #[test]
 fn no_two_steps_of_a_contended_counter_lead_to_the_same_number() {
-    let count =
-        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 20 } else { 300 });
+    let count = setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) {
+        cases(4, 20)
+    } else {
+        300
+    });
     let contended = |seed| Options { contention: true, ..Options::without_faults(seed) };
     let totals = run_seeds(1, count, contended).0;
     assert!(totals.acknowledged > count * 50 && totals.retries > 0, "{totals:?}");
@@ -160,7 +164,9 @@ fn promises_hold_when_nodes_return_without_one_of_their_cores() {
 fn logs_that_all_lose_acknowledged_writes_are_caught() {
     let sabotage = Some(Sabotage::SyncNothing);
     let run = |seed| World::run(seed, Options { sabotage, ..with_data(seed) });
-    println!("{}", (1..100).find_map(|seed| run(seed).err()).expect("it is found out"));
+    // Few seeds catch this, so the search starts with one that is known to.
+    let mut seeds = std::iter::once(88).chain(1..100);
+    println!("{}", seeds.find_map(|seed| run(seed).err()).expect("it is found out"));
 }
 
 fn with_transactions(seed: u64) -> Options {

@@ -151,7 +151,7 @@ fn collections_lose_and_double_nothing_whatever_fails_between_two_slices() {
 #[test]
 fn without_faults_all_slices_come_to_their_end() {
     let calm = |seed| Options { collections: true, shards: true, ..Options::without_faults(seed) };
-    let (first, count) = seeds(4, 30);
+    let (first, count) = seeds(ringlane_seeded::cases(1, 4), 30);
     let totals = run_seeds(first, count, |seed| in_slices(seed, calm(seed))).0;
     println!("{totals:?}");
     assert!(totals.transactions > count * 20 && totals.unclear * 100 < totals.acknowledged);

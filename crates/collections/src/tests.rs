@@ -189,6 +189,8 @@ fn sorted_sets_answer_as_in_redis() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases(64, 256)))]
+
     #[test]
     fn sorted_sets_of_any_size_agree_with_a_map(steps in prop::collection::vec(any::<(u8, u16, i8)>(), 1..1200)) {
         let mut bench = Bench::new(ValueType::SortedSet);

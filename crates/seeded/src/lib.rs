@@ -21,7 +21,7 @@ pub use proptest::{collection, option, sample};
 
 /// The prelude of `proptest`, with the seeded [`proptest!`] in place of the original.
 pub mod prelude {
-    pub use crate::proptest;
+    pub use crate::{cases, proptest};
     pub use ::proptest::prelude::{
         BoxedStrategy, Just, ProptestConfig, Strategy, TestCaseError, any, prop, prop_assert,
         prop_assert_eq, prop_assert_ne, prop_assume, prop_compose, prop_oneof,

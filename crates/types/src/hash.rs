@@ -373,7 +373,7 @@ pub(crate) mod tests {
             |i| format!("{i:0>400}").into_bytes(),
         ];
         for (number, shape) in shapes.into_iter().enumerate() {
-            for seed in 0..40 {
+            for seed in 0..cases(8, 40) {
                 let keys = || (0..20_000).map(shape);
                 let bucket = excess(keys(), |hash| hash.bucket_bits(), seed);
                 let tag = excess(keys(), |hash| hash.tag().into(), seed);

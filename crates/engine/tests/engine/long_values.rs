@@ -55,6 +55,8 @@ fn told(node: &TestNode) -> String {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases(48, 256)))]
+
     #[test]
     fn options_behind_a_value_mean_the_same_however_it_arrives(
         lines in prop::collection::vec((prop::sample::select(&LINES[..]), 0..2u32), 1..12),

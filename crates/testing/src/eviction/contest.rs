@@ -86,13 +86,14 @@ fn measure(
 ) -> (f64, usize) {
     let config = ShardConfig { memory_bytes, eviction, ..ShardConfig::tiny() };
     let value = vec![7; value_bytes];
-    let mut shard = Shard::new(&config, Rc::new(HashSecret::of_seed(5)), 0, 1);
+    let secret = HashSecret::of_seed(5);
+    let mut shard = Shard::new(&config, Rc::new(secret.clone()), 0, 1);
     let mut micros = 1_700_000_000_000_000u64;
     let ratio = ratio(keys, |key| {
         micros += 1_000_000 / requests_per_second;
         let now = Instant::from_millis(micros / 1000);
         let name = key.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes();
-        let hash = KeyHash::of(&name, &HashSecret::of_seed(5));
+        let hash = KeyHash::of(&name, &secret);
         let mut ask = |operation| {
             let request = Request { key: &name, hash, operation };
             matches!(shard.execute(&request, now), Response::Hit(_))

@@ -128,7 +128,8 @@ fn measure(trace: &Trace) -> (f64, f64) {
         eviction: trace.eviction,
         ..ShardConfig::tiny()
     };
-    let mut shard = Shard::new(&config, Rc::new(HashSecret::of_seed(5)), 0, 1);
+    let secret = HashSecret::of_seed(5);
+    let mut shard = Shard::new(&config, Rc::new(secret.clone()), 0, 1);
     let mut micros = 1_700_000_000_000_000u64;
     let step = 1_000_000 / trace.requests_per_second;
     let mut run = |key: usize, operation: fn(&'static [u8]) -> Operation<'static>| {
@@ -138,7 +139,7 @@ fn measure(trace: &Trace) -> (f64, f64) {
         let name = (key as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes();
         let request = Request {
             key: &name,
-            hash: KeyHash::of(&name, &HashSecret::of_seed(5)),
+            hash: KeyHash::of(&name, &secret),
             operation: operation(&[7; 48]),
         };
         let hit = matches!(shard.execute(&request, now), Response::Hit(_));
@@ -152,8 +153,8 @@ fn measure(trace: &Trace) -> (f64, f64) {
     }
     let mut hits = 0;
     let mut zipf = Zipf::new(trace.keys, trace.skew, 99);
-    for request in 0..trace.requests {
-        let key = zipf.draw();
+    let keys: Vec<usize> = (0..trace.requests).map(|_| zipf.draw()).collect();
+    for (request, &key) in keys.iter().enumerate() {
         let hit = run(key, get);
         if !hit {
             run(key, set);
@@ -174,9 +175,8 @@ fn measure(trace: &Trace) -> (f64, f64) {
         (0..trace.keys).for_each(|key| assert!(!exact(key)));
     }
     let mut exact_hits = 0;
-    let mut zipf = Zipf::new(trace.keys, trace.skew, 99);
-    for request in 0..trace.requests {
-        let hit = exact(zipf.draw());
+    for (request, &key) in keys.iter().enumerate() {
+        let hit = exact(key);
         exact_hits += usize::from(hit && request >= trace.requests / 2);
     }
     let per_cent = |hits: usize| hits as f64 * 200.0 / trace.requests as f64;
@@ -235,7 +235,8 @@ fn fifo_and_random_hit_as_often_as_exact_ones_and_less_often_than_lru() {
 fn the_nearest_deadlines_go_first_and_items_without_one_last() {
     let config =
         ShardConfig { memory_bytes: 4 << 20, eviction: Eviction::Ttl, ..ShardConfig::tiny() };
-    let mut shard = Shard::new(&config, Rc::new(HashSecret::of_seed(5)), 0, 1);
+    let secret = HashSecret::of_seed(5);
+    let mut shard = Shard::new(&config, Rc::new(secret.clone()), 0, 1);
     let now = Instant::from_millis(1_700_000_000_000);
     let name = |key: u64| key.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes();
     // Of every 64 items one lives forever, the others for 1 to 100,000 seconds. Long values, so
@@ -250,15 +251,13 @@ fn the_nearest_deadlines_go_first_and_items_without_one_last() {
         };
         let store = Store { deadline, ..Store::set(&[7; 500]) };
         let (name, operation) = (name(key), Operation::Store(store));
-        let request =
-            Request { key: &name, hash: KeyHash::of(&name, &HashSecret::of_seed(5)), operation };
+        let request = Request { key: &name, hash: KeyHash::of(&name, &secret), operation };
         assert!(matches!(shard.execute(&request, now), Response::Stored { .. }));
     }
     let mut kept = |key: u64| {
         let name = name(key);
         let operation = Operation::Get(Get::default());
-        let request =
-            Request { key: &name, hash: KeyHash::of(&name, &HashSecret::of_seed(5)), operation };
+        let request = Request { key: &name, hash: KeyHash::of(&name, &secret), operation };
         matches!(shard.execute(&request, now), Response::Hit(_))
     };
     let (mut for_ever, mut late, mut early) = (0, 0, 0);

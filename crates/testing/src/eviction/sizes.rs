@@ -22,19 +22,18 @@ fn value_bytes(key: u64) -> usize {
 }
 
 /// Hits in per cent of the second half of a trace.
-fn ratio(skew: f64, mut read: impl FnMut(u64) -> bool) -> f64 {
-    let mut zipf = Zipf::new(KEYS, skew, 99);
-    let hits = (0..REQUESTS).filter(|&at| read(zipf.draw() as u64) && at >= REQUESTS / 2).count();
+fn ratio(trace: &[u64], mut read: impl FnMut(u64) -> bool) -> f64 {
+    let hits = (0..REQUESTS).filter(|&at| read(trace[at]) && at >= REQUESTS / 2).count();
     hits as f64 * 200.0 / REQUESTS as f64
 }
 
-fn measure(eviction: Eviction, memory_bytes: u64, skew: f64) -> f64 {
+fn measure(eviction: Eviction, memory_bytes: u64, trace: &[u64], sizes: &[usize]) -> f64 {
     let config = ShardConfig { memory_bytes, eviction, ..ShardConfig::tiny() };
     let secret = HashSecret::of_seed(5);
     let mut shard = Shard::new(&config, Rc::new(secret.clone()), 0, 1);
     let value = vec![7; 50_000];
     let mut micros = 1_700_000_000_000_000u64;
-    let ratio = ratio(skew, |key| {
+    let ratio = ratio(trace, |key| {
         micros += 50;
         let now = Instant::from_millis(micros / 1000);
         let name = key.to_le_bytes();
@@ -44,7 +43,7 @@ fn measure(eviction: Eviction, memory_bytes: u64, skew: f64) -> f64 {
         };
         let hit = ask(Operation::Get(Get::default()));
         if !hit {
-            ask(Operation::Store(Store::set(&value[..value_bytes(key)])));
+            ask(Operation::Store(Store::set(&value[..sizes[key as usize]])));
         }
         shard.maintain(now, 4);
         hit
@@ -55,13 +54,18 @@ fn measure(eviction: Eviction, memory_bytes: u64, skew: f64) -> f64 {
 
 #[test]
 fn adaptive_counts_bytes() {
-    for (mebibytes, skew, tolerance) in [(64, 0.99, 1.0), (64, 0.8, 1.0), (16, 0.99, 2.5)] {
+    let rows = [(64, 0.99, 1.0), (64, 0.8, 1.0), (16, 0.99, 2.5)];
+    let sizes: Vec<usize> = (0..KEYS as u64).map(value_bytes).collect();
+    for &(mebibytes, skew, tolerance) in &rows[..ringlane_seeded::cases(1, rows.len())] {
+        let mut zipf = Zipf::new(KEYS, skew, 99);
+        let trace: &[u64] = &Vec::from_iter((0..REQUESTS).map(|_| zipf.draw() as u64));
         let memory_bytes = mebibytes << 20;
         let policies = [Eviction::Adaptive, Eviction::Lru, Eviction::S3Fifo];
-        let [adaptive, lru, s3fifo] = policies.map(|policy| measure(policy, memory_bytes, skew));
+        let [adaptive, lru, s3fifo] =
+            policies.map(|policy| measure(policy, memory_bytes, trace, &sizes));
         let [gdsf, exact_lru] = [Order::Gdsf, Order::Lru].map(|order| {
             let mut exact = Exact::new(order, memory_bytes);
-            ratio(skew, |key| exact.read(key, 8 + value_bytes(key) as u64 + OVERHEAD_BYTES))
+            ratio(trace, |key| exact.read(key, 8 + sizes[key as usize] as u64 + OVERHEAD_BYTES))
         });
         assert!(adaptive > gdsf - tolerance, "{adaptive:.2} is far from {gdsf:.2}");
         let label = format!("{mebibytes} MiB, Zipf {skew}");

@@ -2,20 +2,28 @@ use super::*;
 use ringlane_journal::{JournalFault, JournalRecord, KeyState};
 use ringlane_types::key::Key;
 
-/// Power cuts for each kind of disk: 10,000 in all.
-const LIVES: u64 = 25;
+/// Lives for each kind of disk in a long run, which has 10,000 power cuts in all.
+const LIVES: u32 = 25;
 const CUTS_PER_LIFE: u32 = 100;
+
+/// The lives for each kind of disk in this run.
+fn lives() -> u32 {
+    ringlane_seeded::cases(5, LIVES)
+}
 
 fn live_through(fault: DiskFault) -> CutTally {
     let mut tally = CutTally::default();
-    for seed in 0..LIVES {
-        let mut life = Life::new(seed + LIVES * fault as u64, fault);
+    let mut seeds = Vec::from_iter((0..LIVES).map(|life| life + LIVES * fault as u32));
+    // Only multiples of 16 have little enough memory to evict, so a short run starts with them.
+    seeds.sort_by_key(|seed| !seed.is_multiple_of(16));
+    for &seed in &seeds[..lives() as usize] {
+        let mut life = Life::new(seed.into(), fault);
         life.tally = tally;
         life.run(CUTS_PER_LIFE);
         tally = life.tally;
     }
     assert!(
-        tally.losses > 100 && tally.torn_transactions > 100 && tally.evictions > 0,
+        tally.losses > 4 * lives() && tally.torn_transactions > 4 * lives() && tally.evictions > 0,
         "{tally:?}"
     );
     tally
@@ -23,22 +31,22 @@ fn live_through(fault: DiskFault) -> CutTally {
 
 #[test]
 fn power_cuts_lose_nothing_that_was_synced() {
-    assert!(live_through(DiskFault::None).from_snapshots > 500);
+    assert!(live_through(DiskFault::None).from_snapshots > 20 * lives());
 }
 
 #[test]
 fn nor_do_they_after_writes_and_syncs_have_failed() {
-    assert!(live_through(DiskFault::Failing).failures > 500);
+    assert!(live_through(DiskFault::Failing).failures > 20 * lives());
 }
 
 #[test]
 fn nor_do_they_on_a_full_disk() {
-    assert!(live_through(DiskFault::Full).failures > 500);
+    assert!(live_through(DiskFault::Full).failures > 20 * lives());
 }
 
 #[test]
 fn a_disk_that_lies_yields_nothing_wrong() {
-    assert!(live_through(DiskFault::Lying).damages > 10);
+    assert!(live_through(DiskFault::Lying).damages > 2 * lives() / 5);
 }
 
 /// A life whose log is one segment of at least this length, and that length after each sync with its position.

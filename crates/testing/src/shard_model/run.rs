@@ -572,6 +572,8 @@ mod tests {
     use ringlane_seeded::prelude::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(cases(64, 256)))]
+
         #[test]
         fn the_shard_answers_as_the_model_does(bytes in prop::collection::vec(any::<u8>(), 0..3000)) {
             run(&bytes);

@@ -76,6 +76,8 @@ impl Pair {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases(64, 256)))]
+
     #[test]
     fn bytes_pass_however_they_are_cut(
         version in 0..2usize,

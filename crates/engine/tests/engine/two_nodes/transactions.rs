@@ -94,6 +94,8 @@ fn drawn(kinds: u8) -> impl Strategy<Value = Vec<(u8, u8, usize)>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases(48, 256)))]
+
     #[test]
     fn commands_on_one_tag_answer_as_on_a_standalone_node(
         replication in prop::sample::select(&REPLICATIONS[..]),
