@@ -3,6 +3,8 @@
 //! Flags and configuration file are two spellings of one [`Settings`]; the flags win. Every error
 //! is one sentence that names the value and the fix: clap's own messages, several lines with a
 //! usage text, are rewritten here.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 use std::ffi::OsString;
 use std::fmt;

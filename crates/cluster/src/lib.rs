@@ -2,6 +2,8 @@
 //!
 //! Everything here is a state machine over events, bytes and a given time. Sockets, clocks and
 //! randomness live outside; a simulated cluster runs the same code as a real one.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -5,6 +5,8 @@
 //! uses it queries the host again or has defaults of its own. It is plain data; [`Config::check`]
 //! states the relations between its fields. Refused: a struct with private fields and a builder,
 //! since tests want `Config { port, ..Config::tiny() }` and all fields are read everywhere.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -9,6 +9,8 @@
 //!
 //! The engine owns no socket and no io_uring: answers go to an [`Output`], requests for other cores
 //! to an [`Outbox`], and anything it cannot decide is returned as a [`Stop`].
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

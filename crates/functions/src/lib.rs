@@ -6,6 +6,8 @@
 //! that run a function on the same value agree.
 //!
 //! Semantics and error texts are those of Redis 7.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -1,4 +1,4 @@
-//! The process harness of Ringlane's tests. This crate is internal and has no stable interface.
+//! The process harness of Ringlane's tests.
 //!
 //! [`Server`] starts one node and [`cluster::Cluster`] starts several. A node that does not start
 //! fails the test. Every process is killed when its value is dropped, and its log is printed if the
@@ -12,6 +12,8 @@
 //! | `RINGLANE_BINARY` | The server to test, instead of the one that Cargo built. |
 //! | `RINGLANE_REQUIRE=all` | A missing requirement fails the test. |
 //! | `RINGLANE_FIGURES=shown` | Limits on time and memory are not checked (sanitizer builds). |
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 pub mod authority;
 mod client;

@@ -15,6 +15,8 @@
 //! Refused: a file for each core, which takes a sync each (`benches/journal.py --files`), and after a crash a search
 //! for points in all of them that tear no transaction; a log of commands, whose effect depends on the time, on chance
 //! and on what was evicted.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -5,6 +5,8 @@
 //! whole, within the room that the driver grants.
 //!
 //! Refused: bringing copies of all keys to one core, which takes as much memory again as they have.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -7,6 +7,8 @@
 //! [`Response`].
 //!
 //! The protocol is chosen by a connection's first byte, see [`Decoder`].
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

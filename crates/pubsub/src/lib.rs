@@ -7,6 +7,8 @@
 //!
 //! Refused: copying a message into the output of each subscriber at once. Ten thousand of them would
 //! need ten thousand times its length before the first byte is sent.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -30,6 +30,8 @@
 //! Each row holds a point and the preference list that starts there, so a lookup reads one word of
 //! the jump table and one or two adjacent rows. Refused: a binary search (eleven
 //! dependent reads for 10 nodes) and lists computed per request (a walk of unbounded length).
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -5,6 +5,8 @@
 //! script does. It knows no keys, cores or users: those are its owner's.
 //!
 //! [`Scripts`] is what all cores of a node share: the texts, and the scripts that take long.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

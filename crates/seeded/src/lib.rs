@@ -12,6 +12,8 @@
 //!
 //! No other crate depends on `proptest`. Tests import [`prelude`], whose [`proptest!`] takes its
 //! seed from [`seed`], so a property test cannot be unseeded by accident.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroU64;

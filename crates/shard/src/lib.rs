@@ -9,6 +9,8 @@
 //! The operations are one file each: `get`, `store`, `delete`, `arithmetic`, `flush`, and `function` for
 //! those that only have a name.
 //! They share `allocate` (where chunks come from) and `staging` (chunks that must stay).
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

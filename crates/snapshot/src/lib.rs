@@ -6,6 +6,8 @@
 //!
 //! Refused: an image of the shards' memory, which only the same binary with the same settings could read; Redis'
 //! RDB, which has no place for client flags, marks and CAS tokens, and one checksum at its very end.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

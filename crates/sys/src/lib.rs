@@ -1,5 +1,7 @@
 //! System calls and files: io_uring, memory mappings, facts about the host, and the data
 //! directories. The server and the command-line tools share them.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -1,5 +1,7 @@
 //! Naive models of what the product does, and parts of a node without I/O, for property tests and
 //! fuzzing. No part of the product.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -4,6 +4,8 @@
 //! after they have been checked, on a thread of their own: a file system can take long to answer. That thread
 //! looks at the files every second. Refused: inotify, which misses the exchange of a symbolic link further up the
 //! path, as Kubernetes and certbot do it.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 

@@ -1,6 +1,8 @@
 //! The shared vocabulary: requests, responses, time, and the hashes of keys.
 //!
 //! All other crates use it, and it depends on none of them.
+//!
+//! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 
