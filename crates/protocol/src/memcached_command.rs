@@ -61,9 +61,9 @@ commands! {
     Get b"get" "KEY...", Read, Keys::ALL, READ;
     /// Returns the values of keys with their CAS tokens.
     Gets b"gets" "KEY...", Read, Keys::ALL, READ;
-    /// Returns the values of keys and gives them a new deadline.
+    /// Returns the values of keys and gives them a new expiry time.
     Gat b"gat" "EXPTIME KEY...", Write, Keys::from(2, -1, 1), READ_WRITE;
-    /// Returns the values of keys with their CAS tokens and gives them a new deadline.
+    /// Returns the values of keys with their CAS tokens and gives them a new expiry time.
     Gats b"gats" "EXPTIME KEY...", Write, Keys::from(2, -1, 1), READ_WRITE;
     /// Stores a value.
     Set b"set" "KEY FLAGS EXPTIME BYTES [noreply]", Overwrite to Write, Keys::FIRST, WRITE;
@@ -83,7 +83,7 @@ commands! {
     Incr b"incr" "KEY DELTA [noreply]", Write, Keys::FIRST, WRITE;
     /// Subtracts from a decimal number, down to 0.
     Decr b"decr" "KEY DELTA [noreply]", Write, Keys::FIRST, WRITE;
-    /// Gives an item a new deadline.
+    /// Gives an item a new expiry time.
     Touch b"touch" "KEY EXPTIME [noreply]", Write, Keys::FIRST, WRITE_KEY;
     /// Meta get: a value or facts about it, touch, leases.
     MetaGet b"mg" "KEY FLAG...", Read to Write, Keys::FIRST, READ_WRITE;
@@ -95,9 +95,9 @@ commands! {
     MetaArithmetic b"ma" "KEY FLAG...", Write, Keys::FIRST, WRITE;
     /// Describes an item for people.
     MetaDebug b"me" "KEY", Read, Keys::FIRST, READ;
-    /// Does nothing; its answer shows that all earlier ones have arrived.
+    /// Does nothing; its reply shows that all earlier ones have arrived.
     MetaNoop b"mn" "", None, Keys::NONE, CONNECTION;
-    /// Does nothing; its answer follows those of all earlier requests (binary only).
+    /// Does nothing; its reply follows those of all earlier requests (binary only).
     Noop b"noop" "", None, Keys::NONE, CONNECTION;
     /// Reports the version of memcached that is followed.
     Version b"version" "", None, Keys::NONE, CONNECTION;

@@ -127,7 +127,7 @@ pub enum SlowLogQuery {
 /// What is asked about snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaveQuery {
-    /// SAVE: takes one, and answers when it is on the disk.
+    /// SAVE: takes one, and replies when it is on the disk.
     Wait,
     /// BGSAVE: begins one, unless one is under way.
     Begin,

@@ -204,7 +204,7 @@ opcodes! {
     /// Describes the server, for clients that route keys to cores.
     Hello "HELLO" = 0x82, Node, access None, in CONNECTION,
         key NO_KEY, value (0, HELLO_BYTES_MAX), allowed 0, needed 0;
-    /// Does nothing; its answer follows those of all earlier requests.
+    /// Does nothing; its reply follows those of all earlier requests.
     Noop "NOOP" = 0x83, Node, access None, in CONNECTION,
         key NO_KEY, value NO_VALUE, allowed 0, needed 0;
     /// Selects the database of all later requests.
@@ -216,7 +216,7 @@ opcodes! {
     /// Reads several values.
     Mget "MGET" = 0x89, ReadMany, access Read, in READ,
         key NO_KEY, value ENTRIES, allowed KEYED, needed 0;
-    /// Reads a value and gives it a new deadline.
+    /// Reads a value and gives it a new expiry time.
     Gat "GAT" = 0x8a, Read, access Write, in READ_WRITE,
         key KEY, value NO_VALUE, allowed KEYED, needed TTL;
     /// Reports whether an item exists; not a use of it.
@@ -255,13 +255,13 @@ opcodes! {
     /// Subtracts from a decimal number, down to 0.
     Decr "DECR" = 0x9a, Write, access Write, in WRITE,
         key KEY, value NUMBERS, allowed KEYED | TTL | VERSION, needed 0;
-    /// Gives an item a new deadline; counts as a use of it.
+    /// Gives an item a new expiry time; counts as a use of it.
     Touch "TOUCH" = 0x9b, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed TTL;
-    /// Gives an item a new deadline; not a use of it.
+    /// Gives an item a new expiry time; not a use of it.
     Expire "EXPIRE" = 0x9c, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed TTL;
-    /// Removes an item's deadline; not a use of it.
+    /// Removes an item's expiry time; not a use of it.
     Persist "PERSIST" = 0x9d, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
     /// Removes several items.
@@ -273,7 +273,7 @@ opcodes! {
     /// Invalidates everything, now or later.
     Flush "FLUSH" = 0xa0, Node, access None, in FLUSH,
         key NO_KEY, value NO_VALUE, allowed TTL | QUIET, needed 0;
-    /// Returns statistics, one answer each.
+    /// Returns statistics, one reply each.
     Stats "STATS" = 0xa1, Node, access None, in ADMIN,
         key KEY_IF_ANY, value NO_VALUE, allowed 0, needed 0;
 }

@@ -380,7 +380,7 @@ commands! {
     Reset b"RESET" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes, names or closes connections.
     Client b"CLIENT" -2 "", None, Keys::NONE, Each, ABOVE;
-    /// Lets any one replica answer the connection's reads, whatever the read quorum is.
+    /// Lets any one replica serve the connection's reads, whatever the read quorum is.
     ReadOnly b"READONLY" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Reverts READONLY.
     ReadWrite b"READWRITE" 1 "", None, Keys::NONE, Each, CONNECTION;
@@ -394,11 +394,11 @@ commands! {
     Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Returns the role of the server, which is always `master`.
     Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN;
-    /// Takes a snapshot, and answers when it is on the disk.
+    /// Takes a snapshot, and replies when it is on the disk.
     Save b"SAVE" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Begins a snapshot.
     BgSave b"BGSAVE" -1 "[SCHEDULE]", None, Keys::NONE, Each, ADMIN;
-    /// Begins a snapshot, which takes the place of the log so far.
+    /// Begins a snapshot, which replaces the write-ahead log so far.
     BgRewriteAof b"BGREWRITEAOF" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Returns when the last snapshot was complete.
     LastSave b"LASTSAVE" 1 "", None, Keys::NONE, Each, ADMIN;
@@ -491,7 +491,7 @@ commands! {
     HVals b"HVALS" 2 "KEY", Read, Keys::FIRST, Each, READ_HASH => HVals;
     /// Returns the number of fields of a hash.
     HLen b"HLEN" 2 "KEY", Read, Keys::FIRST, Each, READ_HASH => HLen;
-    /// Tells whether a hash has a field.
+    /// Returns whether a hash has a field.
     HExists b"HEXISTS" 3 "KEY FIELD", Read, Keys::FIRST, Each, READ_HASH => HExists;
     /// Removes fields of a hash.
     HDel b"HDEL" -3 "KEY FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HDel;
@@ -527,9 +527,9 @@ commands! {
     SAdd b"SADD" -3 "KEY MEMBER...", Write, Keys::FIRST, Each, WRITE_SET => SAdd;
     /// Removes members of a set.
     SRem b"SREM" -3 "KEY MEMBER...", Write, Keys::FIRST, Each, WRITE_SET => SRem;
-    /// Tells whether a set has a member.
+    /// Returns whether a set has a member.
     SIsMember b"SISMEMBER" 3 "KEY MEMBER", Read, Keys::FIRST, Each, READ_SET => SIsMember;
-    /// Tells which members a set has.
+    /// Returns which of the members a set has.
     SMIsMember b"SMISMEMBER" -3 "KEY MEMBER...", Read, Keys::FIRST, Each, READ_SET => SMIsMember;
     /// Returns the number of members of a set.
     SCard b"SCARD" 2 "KEY", Read, Keys::FIRST, Each, READ_SET => SCard;
@@ -619,25 +619,25 @@ commands! {
     ZRemRangeByLex b"ZREMRANGEBYLEX" 4 "KEY MIN MAX", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZRemRangeByLex;
     /// Returns random members of a sorted set.
     ZRandMember b"ZRANDMEMBER" -2 "KEY [COUNT [WITHSCORES]]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZRandMember;
-    /// Adds places to a sorted set, or moves them.
+    /// Adds geo members to a sorted set, or moves them.
     GeoAdd b"GEOADD" -5 "KEY [NX|XX] [CH] LONGITUDE LATITUDE MEMBER...", Write, Keys::FIRST, Each, WRITE_GEO => GeoAdd;
-    /// Returns the longitude and latitude of places.
+    /// Returns the longitude and latitude of members.
     GeoPos b"GEOPOS" -2 "KEY [MEMBER...]", Read, Keys::FIRST, Each, READ_GEO => GeoPos;
-    /// Returns the distance between two places.
+    /// Returns the distance between two members.
     GeoDist b"GEODIST" -4 "KEY MEMBER MEMBER [M|KM|FT|MI]", Read, Keys::FIRST, Each, READ_GEO => GeoDist;
-    /// Returns the geohashes of places.
+    /// Returns the geohashes of members.
     GeoHash b"GEOHASH" -2 "KEY [MEMBER...]", Read, Keys::FIRST, Each, READ_GEO => GeoHash;
-    /// Returns the places within a circle or box.
+    /// Returns the members within a circle or box.
     GeoSearch b"GEOSEARCH" -7 "KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]", Read, Keys::FIRST, Each, READ_GEO => GeoSearch;
-    /// Stores the places within a circle or a box.
+    /// Stores the members within a circle or a box.
     GeoSearchStore b"GEOSEARCHSTORE" -8 "KEY KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [STOREDIST]", Write, TWO, All, WRITE_GEO;
-    /// Returns the places around a point.
+    /// Returns the members around a point.
     GeoRadius b"GEORADIUS" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, STORING, Each, WRITE_GEO => GeoRadius;
-    /// Returns the places around a point, and never stores them.
+    /// Returns the members around a point, and never stores them.
     GeoRadiusRo b"GEORADIUS_RO" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadius;
-    /// Returns the places around one of them.
+    /// Returns the members around a member.
     GeoRadiusByMember b"GEORADIUSBYMEMBER" -5 "KEY MEMBER RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, STORING, Each, WRITE_GEO => GeoRadiusByMember;
-    /// Returns the places around one of them, and never stores them.
+    /// Returns the members around a member, and never stores them.
     GeoRadiusByMemberRo b"GEORADIUSBYMEMBER_RO" -5 "KEY MEMBER RADIUS UNIT [OPTION...]", Read, Keys::FIRST, Each, READ_GEO => GeoRadiusByMember;
     /// Iterates over the members of a sorted set.
     ZScan b"ZSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER] [NOSCORES]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZScan;
@@ -669,7 +669,7 @@ commands! {
     XRange b"XRANGE" -4 "KEY START END [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRange;
     /// Returns the entries of a stream within a range of ids, the last one first.
     XRevRange b"XREVRANGE" -4 "KEY END START [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRevRange;
-    /// Returns the entries of streams behind an id each, and may wait for some.
+    /// Returns the entries of streams after the given ids, and may block.
     XRead b"XREAD" -4 "[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...", Read, STREAMS, All, slow(READ_STREAM).and(Categories::BLOCKING);
     /// Delivers entries of streams to a consumer of a group, and may wait for some.
     XReadGroup b"XREADGROUP" -7 "GROUP GROUP CONSUMER [COUNT NUMBER] [BLOCK MILLISECONDS] [NOACK] STREAMS KEY... ID...", Write, STREAMS, All, slow(WRITE_STREAM).and(Categories::BLOCKING);
@@ -747,22 +747,22 @@ commands! {
     ClientSetName "CLIENT|SETNAME" 3 "NAME", None, Keys::NONE, CONNECTION;
     /// Sets the name or version of the client's library.
     ClientSetInfo "CLIENT|SETINFO" 4 "LIB-NAME|LIB-VER VALUE", None, Keys::NONE, CONNECTION;
-    /// Chooses whether commands are answered: all, none, or all but the next one.
+    /// Chooses which commands get a reply: all, none, or all but the next one.
     ClientReply "CLIENT|REPLY" 3 "ON|OFF|SKIP", None, Keys::NONE, CONNECTION;
     /// Chooses whether reading a value leaves it as recently used as it was.
     ClientNoTouch "CLIENT|NO-TOUCH" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
     /// Has no effect: connections are closed for memory only if their clients do not read.
     ClientNoEvict "CLIENT|NO-EVICT" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
-    /// Chooses of which changes of keys the client is told, so that it can keep their values.
+    /// Enables invalidation messages for client-side caching.
     ClientTracking "CLIENT|TRACKING" -3 "ON|OFF [REDIRECT ID] [BCAST [PREFIX PREFIX]...] [OPTIN|OPTOUT] [NOLOOP]",
         None, Keys::NONE, CONNECTION;
-    /// Chooses whether the client is told of changes of what the next command reads.
+    /// Chooses whether the keys that the next command reads are tracked.
     ClientCaching "CLIENT|CACHING" 3 "YES|NO", None, Keys::NONE, CONNECTION;
-    /// Returns the id of the connection that is told of changes: 0 for this one, -1 for none.
+    /// Returns the id of the connection that gets the invalidations: 0 for this one, -1 for none.
     ClientGetRedir "CLIENT|GETREDIR" 2 "", None, Keys::NONE, CONNECTION;
-    /// Reports of which changes the client is told.
+    /// Returns the client's tracking settings.
     ClientTrackingInfo "CLIENT|TRACKINGINFO" 2 "", None, Keys::NONE, CONNECTION;
-    /// Chooses whether the client is told when its node leaves or slots move.
+    /// Chooses whether the client is notified when its node leaves or slots move.
     ClientMaintenance "CLIENT|MAINT_NOTIFICATIONS" -3 "ON|OFF [MOVING-ENDPOINT-TYPE TYPE]", None, Keys::NONE, CONNECTION;
     /// Describes the connections of all clients, or of some.
     ClientList "CLIENT|LIST" -2 "[FILTER VALUE]...", None, Keys::NONE, CLIENTS;
@@ -776,13 +776,13 @@ commands! {
     ClientKill "CLIENT|KILL" -3 "ADDRESS|FILTER VALUE [FILTER VALUE]...", None, Keys::NONE, CLIENTS;
     /// Describes these subcommands.
     ClientHelp "CLIENT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION);
-    /// Returns which node answers for which slots.
+    /// Returns which node serves which slots.
     ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Returns the nodes, each with its slots.
     ClusterShards "CLUSTER|SHARDS" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Returns a line for each node, with its slots.
     ClusterNodes "CLUSTER|NODES" 2 "", None, Keys::NONE, Categories::SLOW;
-    /// Returns whether all slots are answered for.
+    /// Returns whether all slots are served.
     ClusterInfo "CLUSTER|INFO" 2 "", None, Keys::NONE, Categories::SLOW;
     /// Returns the id of the node.
     ClusterMyId "CLUSTER|MYID" 2 "", None, Keys::NONE, Categories::SLOW;
