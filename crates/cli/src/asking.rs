@@ -88,7 +88,7 @@ impl<'a> Port<'a> {
     pub(super) fn complaint(self, error: &io::Error) -> CliError {
         let (flag, address, example) = match self {
             Port::Client(address, _) => ("--address", address, "127.0.0.1:11211"),
-            Port::Admin(address, _) => ("--admin", address, "127.0.0.1:9100"),
+            Port::Admin(address, _) => ("--admin", address, "127.0.0.1:9150"),
         };
         let reason = match error.kind() {
             ErrorKind::InvalidInput => format!("is not an address: use one such as {example}"),

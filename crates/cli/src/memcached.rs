@@ -213,7 +213,7 @@ pub const REFUSED: [(&str, &str); 8] = [
     ("-S", "users come from a file, for SASL too; use --auth-file FILE"),
     ("-L", "huge pages are not requested by flag; omit it"),
     ("-r", "core dumps are not configured by flag; run `ulimit -c unlimited` first"),
-    ("-e", "items do not survive the process; omit it"),
+    ("-e", "use --memory-dir to keep items across restarts"),
     ("-N", "connections are not assigned by NAPI id; omit it"),
     ("-i", "the licence is in the files LICENSE-MIT and LICENSE-APACHE"),
     ("-q", "there is no such flag; omit it"),
