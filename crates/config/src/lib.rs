@@ -17,6 +17,7 @@ mod address_limits;
 mod client_limits;
 pub mod cluster;
 pub mod describe;
+#[doc(hidden)]
 pub mod descriptors;
 mod journal;
 pub mod listener;
@@ -25,8 +26,10 @@ mod logging;
 mod memory;
 pub mod node_address;
 pub mod notifications;
+#[doc(hidden)]
 pub mod reload;
 mod scripts;
+#[doc(hidden)]
 pub mod settings;
 pub mod size;
 mod slow_log;

@@ -17,6 +17,7 @@ mod tests;
 mod value;
 
 pub use inputs::{ClientAuthMode, ListenArgument, OnlyPassword, SettingInputs};
+pub use redis::policy_name;
 pub use value::{HostLookups, SettingValue, ValueForm};
 
 pub(crate) use table::TABLE;

@@ -6,8 +6,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+#[doc(inline)]
+pub use ringlane_config::settings::policy_name as eviction_name;
+
 use super::{ConnectionCounters, Snapshot};
-use ringlane_shard::Eviction;
 use ringlane_shard::counters::Counters;
 use ringlane_types::key::Database;
 
@@ -98,17 +100,6 @@ fn clients(snapshot: &Snapshot<'_>, text: &mut String) {
         blocked_clients = snapshot.sum(|core| core.blocked_clients),
         pubsub_clients = snapshot.sum(|core| core.subscribers),
         tracking_clients = snapshot.sum(|core| core.trackers),
-    }
-}
-
-/// The name of a policy in Redis, where it has one that does the same.
-pub fn eviction_name(eviction: Eviction) -> &'static str {
-    match eviction {
-        Eviction::None => "noeviction",
-        Eviction::Random => "allkeys-random",
-        Eviction::Lfu => "allkeys-lfu",
-        Eviction::Ttl => "volatile-ttl",
-        _ => "allkeys-lru",
     }
 }
 
