@@ -207,6 +207,7 @@ fn refuse_long_opaque(flags: &Flags<'_>) -> Result<(), TextError> {
     if flags.opaque_too_long { Err(TextError::MetaOpaque) } else { Ok(()) }
 }
 
+#[inline(always)]
 fn reply<'b>(
     form: MetaForm,
     flags: &Flags<'b>,
