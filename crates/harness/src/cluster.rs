@@ -15,8 +15,6 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use rustix::thread::{CpuSet, sched_getaffinity};
-
 use crate::{Client, PATIENCE, Process, loopback, ringlane_by, wait_for};
 
 /// Where every node takes clients, at its own address.
@@ -51,13 +49,6 @@ pub struct Cluster {
     has_default_timers: bool,
 }
 
-/// One of the allowed CPUs. Nodes with consecutive addresses get different ones.
-fn cpu_of(ip: Ipv4Addr) -> usize {
-    let allowed = sched_getaffinity(None).expect("a thread can read its affinity");
-    let cpus: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).collect();
-    cpus[ip.to_bits() as usize % cpus.len()]
-}
-
 impl Node {
     /// A node that is not started yet, at an address of loopback.
     pub fn new(id: &str, join: Option<&Node>, flags: &[&str]) -> Self {
@@ -78,13 +69,7 @@ impl Node {
         if let Some(member) = join {
             flags.extend(["--join".into(), format!("{}:{CLUSTER_PORT}", member.ip)]);
         }
-        let cpu = cpu_of(ip).to_string();
-        flags.iter_mut().for_each(|flag| *flag = flag.replace("{cpu}", &cpu));
-        let has_one_core =
-            flags.windows(2).rfind(|it| it[0] == "-t").is_some_and(|it| it[1] == "1");
-        if has_one_core && !flags.iter().any(|flag| flag == "--cpus") {
-            flags.extend(["--cpus".into(), cpu]);
-        }
+        crate::cpu::spread(&mut flags, ip.to_bits() as usize);
         let prefix = prefix.iter().map(|word| (*word).to_owned()).collect();
         Self {
             id: id.into(),
@@ -230,7 +215,7 @@ impl Node {
                 self.forget_process();
                 return (status, begun.elapsed());
             }
-            if begun.elapsed() > PATIENCE / 4 {
+            if begun.elapsed() > PATIENCE / 8 {
                 panic!("{} does not end: {:#?}", self.id, self.tasks());
             }
             std::thread::sleep(Duration::from_millis(10));

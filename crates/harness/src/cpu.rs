@@ -8,6 +8,8 @@ use std::fs::{File, TryLockError};
 use std::num::NonZero;
 use std::time::Duration;
 
+use rustix::thread::{CpuSet, sched_getaffinity};
+
 use crate::paths::shared_file;
 
 /// Holds a lock until it is dropped or the process ends.
@@ -24,6 +26,19 @@ pub fn shared() -> CpuGuard {
 /// Waits until no other test holds a lock.
 pub fn exclusive() -> CpuGuard {
     acquire("cpu", cores(), cores())
+}
+
+/// Gives server `number` one of the allowed CPUs, so that not all servers pin themselves to the
+/// first. A server with `-t 1` is pinned to that CPU, and `{cpu}` in a flag stands for it.
+pub(crate) fn spread(flags: &mut Vec<String>, number: usize) {
+    let allowed = sched_getaffinity(None).expect("a thread can read its affinity");
+    let cpus: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).collect();
+    let cpu = cpus[number % cpus.len()].to_string();
+    flags.iter_mut().for_each(|flag| *flag = flag.replace("{cpu}", &cpu));
+    let has_one_core = flags.windows(2).rfind(|it| it[0] == "-t").is_some_and(|it| it[1] == "1");
+    if has_one_core && !flags.iter().any(|flag| flag == "--cpus") {
+        flags.extend(["--cpus".into(), cpu]);
+    }
 }
 
 fn cores() -> usize {

@@ -31,6 +31,11 @@ impl Server {
     /// Like [`Self::start_by`], but the server may still be loading.
     pub fn start_unloaded(prefix: &[&str], flags: &[&str], stderr: impl Into<Stdio>) -> Self {
         let (mut command, port) = (ringlane_by(prefix), free_port());
+        let mut flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        // A wrapper may restrict the CPUs.
+        if prefix.is_empty() {
+            crate::cpu::spread(&mut flags, port.into());
+        }
         command.args(["-l", "127.0.0.1", "-p", &port.to_string(), "--log", "warn"]).args(flags);
         let server = Self::probe(Process::spawn_with_stderr(&mut command, stderr), port);
         server.wait_for_probes_to_close();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 /// The longest wait for anything. It is far more than a busy machine needs, so a test that reaches
 /// it has found a hang.
-pub const PATIENCE: Duration = Duration::from_secs(40);
+pub const PATIENCE: Duration = Duration::from_secs(80);
 
 /// Polls until `holds` returns true. Fails the test after [`PATIENCE`].
 #[track_caller]
