@@ -69,7 +69,7 @@ def cpu_seconds(pid: int) -> float:
     return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
-def measure(command: str, memtier: str, protocol: str, load: str) -> Result:
+def measure(command: str, memtier: str, protocol: str, load: str, seconds: int) -> Result:
     """Fills a new server with 100-byte values, then sends it nine reads for each write."""
     with started(command) as (pid, port), tempfile.NamedTemporaryFile() as report:
         common = (
@@ -79,12 +79,13 @@ def measure(command: str, memtier: str, protocol: str, load: str) -> Result:
         fill = f"{common} --clients 1 --pipeline 64 --ratio 1:0 --key-pattern P:P -n allkeys"
         subprocess.run(shlex.split(fill), check=True, capture_output=True)
         before = cpu_seconds(pid)
-        run = f"{common} --ratio 1:9 {load} --json-out-file {report.name}"
+        run = f"{common} --ratio 1:9 {load} --test-time {seconds} --json-out-file {report.name}"
         subprocess.run(shlex.split(run), check=True, capture_output=True)
         used = cpu_seconds(pid) - before
         totals = json.load(report)["ALL STATS"]["Totals"]
     p99 = totals["Percentile Latencies"]["p99.00"]
-    return Result(used * 1e6 / totals["Count"], totals["Ops/sec"], p99)
+    # memtier's own rate is sometimes wrong by orders of magnitude in a short run.
+    return Result(used * 1e6 / totals["Count"], totals["Count"] / seconds, p99)
 
 
 def ratio(rounds: list[tuple[Result, Result]], field: str) -> str:
@@ -112,13 +113,15 @@ def main() -> None:
 
     print("| load | peer | CPU per request | requests/s | p99 | Ringlane: µs, requests/s |")
     print("|---|---|---|---|---|---|")
-    for name, flags in LOADS.items():
-        load = f"{flags} --test-time {options.seconds}"
+    for name, load in LOADS.items():
         for peer, command, protocol in peers:
             rounds = []
             for number in range(options.rounds):
                 order = [command, ringlane] if number % 2 else [ringlane, command]
-                results = {it: measure(it, options.memtier, protocol, load) for it in order}
+                results = {
+                    it: measure(it, options.memtier, protocol, load, options.seconds)
+                    for it in order
+                }
                 rounds.append((results[ringlane], results[command]))
             cells = [ratio(rounds, field) for field in ("cpu_micros", "rate", "p99_millis")]
             cpu = statistics.median(ours.cpu_micros for ours, _ in rounds)
