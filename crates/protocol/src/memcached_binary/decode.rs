@@ -189,7 +189,6 @@ fn validate(
 
 impl<'b> Packet<'b> {
     /// The number at `at` in the extras, whose length was validated.
-    #[inline]
     fn extra_u32(&self, at: usize) -> u32 {
         u32::from_be_bytes(*self.extras[at..].first_chunk().expect("the extras were validated"))
     }
@@ -200,25 +199,21 @@ impl<'b> Packet<'b> {
     }
 
     /// The exptime at `at` in the extras. Unsigned here, so that none is negative.
-    #[inline]
     fn deadline(&self, at: usize, context: &Context<'_>) -> Deadline {
         Deadline::from_exptime(self.extra_u32(at).into(), context.now)
     }
 
-    #[inline(always)]
     fn reply(&self) -> Reply<'b> {
         // A key that is not repeated is not stored while another core works.
         let key = if self.form.repeats_key() { self.key } else { &[] };
         Reply { form: ReplyForm::MemcachedBinary(self.form), key, tail: &[] }
     }
 
-    #[inline(always)]
     fn keyed(&self, operation: Operation<'b>, context: &Context<'b>) -> Request<'b> {
         Request { key: self.key, hash: KeyHash::of(self.key, context.hash_secret), operation }
     }
 
     /// A request without a value.
-    #[inline(always)]
     fn request(&self, operation: Operation<'b>, context: &Context<'b>) -> Step<'b> {
         Step::Request {
             consumed: self.value_at,
@@ -259,7 +254,6 @@ impl<'b> Packet<'b> {
     }
 
     /// A store: refused, waiting for its value, streamed or whole.
-    #[inline]
     fn store(&self, command: Command, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         let Self { value_at, value_bytes, key, .. } = *self;
         let (mode, has_extras) = match command {

@@ -207,7 +207,6 @@ fn refuse_long_opaque(flags: &Flags<'_>) -> Result<(), TextError> {
     if flags.opaque_too_long { Err(TextError::MetaOpaque) } else { Ok(()) }
 }
 
-#[inline(always)]
 fn reply<'b>(
     form: MetaForm,
     flags: &Flags<'b>,

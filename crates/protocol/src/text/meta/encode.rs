@@ -98,7 +98,6 @@ fn compared(tail: &[u8]) -> Option<u64> {
 }
 
 /// mg with a hit. The marks come last, in the order Z, X, W.
-#[inline]
 fn get_hit(hit: &Hit<'_>, value: bool, tail: &[u8], now: Instant, out: &mut impl Output) {
     let mut line = AnswerLine::new();
     if value {

@@ -65,7 +65,6 @@ impl<'b> Flags<'b> {
     /// Parses the flags of a command on `key`, after `token_count` tokens that are not flags, into
     /// `self`, which is [`Flags::none`] of that key. In place, because the struct is large and most
     /// commands have few flags.
-    #[inline]
     pub(super) fn read(
         &mut self,
         tokens: Tokens<'b>,
