@@ -4,7 +4,7 @@
 ci:
     .ci/run
 
-# Formatting and the tests that start no process.
+# Formatting and the tests that start no server.
 quick:
     .ci/run quick
 
@@ -22,7 +22,7 @@ fmt:
 lint:
     .ci/run fmt scripts lint
 
-# Checks that the crates without I/O stay so, and runs the tests that start no process.
+# Checks that the crates without I/O stay so, and runs the tests that start no server.
 pure:
     .ci/run pure unit
 

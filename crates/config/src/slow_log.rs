@@ -27,9 +27,7 @@ impl SlowLogConfig {
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         require(self.entries_max <= SLOW_LOG_ENTRIES_MAX, || {
-            format!(
-                "--slowlog-max-len is too long for one answer: use at most {SLOW_LOG_ENTRIES_MAX}"
-            )
+            format!("--slowlog-max-len is out of range: use at most {SLOW_LOG_ENTRIES_MAX}")
         })
     }
 }

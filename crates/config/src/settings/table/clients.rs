@@ -181,11 +181,11 @@ pub(super) static ROWS: &[Setting] = &[
         .line_means("Commands that can be enabled or disabled for all clients"),
     setting("disable-flush-all", Commands, revokes!(flush))
         .short('F')
-        .help("Refuse `flush_all`")
+        .help("Refuse `flush_all`, `FLUSHALL` and `FLUSHDB`")
         .part_of("clients may"),
     setting("enable-shutdown", Commands, field!(permissions.shutdown, SWITCH))
         .short('A')
-        .help("Let clients stop the server with `shutdown`")
+        .help("Let memcached clients stop the server with `shutdown`")
         .part_of("clients may"),
     setting("disable-dumping", Commands, revokes!(dump, watch))
         .short('X')

@@ -194,11 +194,13 @@ pub(super) static ROWS: &[Setting] = &[
         .live()
         .part_of("hot keys"),
     setting("hot-key-lease", HotKeys, field!(cluster?.hot_keys.lease, DURATION))
-        .help("Read lease on a hot key under strong consistency, up to 1s; 0 disables leases")
+        .help("Read lease on a hot key in a strict cluster, up to 1s; 0 disables leases")
         .default("40ms"),
     setting("hot-key-replicas", HotKeys, field!(cluster?.hot_keys.replicas, UNSIGNED))
         .value_name("COUNT")
-        .help("Extra nodes over which smart clients spread a leased key's reads, 0 to 64")
+        .help(
+            "Extra nodes over which compact-protocol clients spread a leased key's reads, 0 to 64",
+        )
         .default("3"),
 ];
 

@@ -43,7 +43,7 @@ pub(super) static ROWS: &[Setting] = &[
         .line_with("HTTP port", |config| Some(config.http_port?.to_string())),
     setting("shard-ports", Network, field!(shard_ports, PORT))
         .value_name("BASE")
-        .help("Open port BASE + i for core i, so that smart clients reach a key's shard directly")
+        .help("Open port BASE + i for core i, for clients that reach a key's shard directly")
         .line_with("shard ports", |config| {
             let base = config.shard_ports?;
             Some(format!("{base} to {}", base as usize + config.core_count() - 1))
