@@ -108,11 +108,13 @@ fn a_hot_key_is_known_even_where_it_is_kept() {
         (0..3000).for_each(|_| assert!(client.fetch("popular").is_some()));
     }
     let address = cluster.nodes[2].address().to_string();
-    let output = ringlane(&["cluster", "hotkeys", "--address", &address]);
-    let table = String::from_utf8(output.stdout).expect("UTF-8");
-    let row = table.lines().nth(1).unwrap_or_default();
-    assert!(row.starts_with("popular ") && row.contains("n0 ") && row.contains("n1 "), "{table}");
-    assert!(!row.contains("n2 "), "nobody has asked it: {table}");
+    wait_for("the key to be hot at n0 and n1", || {
+        let output = ringlane(&["cluster", "hotkeys", "--address", &address]);
+        let table = String::from_utf8(output.stdout).expect("UTF-8");
+        let row = table.lines().nth(1).unwrap_or_default();
+        assert!(!row.contains("n2 "), "nobody has asked it: {table}");
+        row.starts_with("popular ") && row.contains("n0 ") && row.contains("n1 ")
+    });
 }
 
 #[test]

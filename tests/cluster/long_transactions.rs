@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::{Client, wait_for};
 
-use crate::THREE_COPIES;
 use crate::scripting::run;
 use crate::transactions::{Ending, say};
+use crate::{LONG_TIMEOUTS, THREE_COPIES};
 
 /// However slow the machine is, nothing here is to fail for its time.
-const FLAGS: [&str; 6] = ["--scripts", "on", "--operation-timeout", "60s", "-m", "256"];
+const FLAGS: [&str; 6] = ["--scripts", "on", "--script-time-limit", "60s", "-m", "256"];
 const ONE_COPY: [&str; 2] = ["--replicas", "1"];
 
 fn form(copies: &[&str]) -> Cluster {
-    Cluster::form(3, &[copies, &FLAGS].concat())
+    Cluster::form(3, &[copies, &FLAGS, &LONG_TIMEOUTS].concat())
 }
 
 fn ask(client: &mut Client, command: &str) -> String {
@@ -68,7 +68,8 @@ fn nobody_sees_a_part(copies: &[&str]) {
             assert!(seen == "$-1" || seen.parse::<u32>().unwrap().is_multiple_of(2), "{seen}");
             assert!(ask(&mut client, "LLEN {n}log").ends_with('0'));
             let push = "RPUSH {n}log 0 1 2 3 4 5 6 7 8 9";
-            assert!(say(&mut node.client(), &[push])[0].ends_with('0'));
+            let length = ask(&mut node.client(), push);
+            assert!(length.ends_with('0'), "{length}");
             pushed += 10;
         }
         pushed

@@ -10,7 +10,7 @@ use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::{Client, wait_for};
 use socket2::{Domain, Socket, Type};
 
-use crate::THREE_COPIES;
+use crate::{LONG_TIMEOUTS, THREE_COPIES};
 
 /// A value just below the default limit of items.
 const LONG: usize = (1 << 20) - 200;
@@ -111,7 +111,7 @@ impl Bystander {
 
 #[test]
 fn a_burst_of_long_values_is_answered_and_each_comes_once() {
-    let cluster = Cluster::form(3, &["-m", "256"]);
+    let cluster = Cluster::form(3, &[&["-m", "256"][..], &LONG_TIMEOUTS].concat());
     let keys = keys_of(&cluster, 1, 25);
     let (short, long) = keys.split_last().expect("some keys");
     let mut client = cluster.nodes[1].client();
@@ -192,7 +192,7 @@ fn leave_unread(cluster: &mut Cluster, keys: &[String]) {
 #[test]
 fn long_values_of_another_node_that_nobody_reads_are_not_piled_up() {
     let flags = ["-m", "64", "--connection-memory", "32MiB", "--link-queue", "4MiB"];
-    let mut cluster = Cluster::form(2, &flags);
+    let mut cluster = Cluster::form(2, &[&flags[..], &LONG_TIMEOUTS].concat());
     let keys = keys_of(&cluster, 1, 8);
     leave_unread(&mut cluster, &keys);
 }
@@ -200,14 +200,14 @@ fn long_values_of_another_node_that_nobody_reads_are_not_piled_up() {
 #[test]
 fn replicated_long_values_that_nobody_reads_are_not_piled_up() {
     let flags = ["-m", "64", "--connection-memory", "32MiB", "--link-queue", "4MiB"];
-    let mut cluster = Cluster::form(3, &[&THREE_COPIES[..], &flags].concat());
+    let mut cluster = Cluster::form(3, &[&THREE_COPIES[..], &flags, &LONG_TIMEOUTS].concat());
     let keys: Vec<String> = (0..8).map(|number| format!("long{number}")).collect();
     leave_unread(&mut cluster, &keys);
 }
 
 #[test]
 fn long_values_set_at_once_are_all_stored_on_three_nodes() {
-    let cluster = Cluster::form(3, &[&THREE_COPIES[..], &["-m", "256"]].concat());
+    let cluster = Cluster::form(3, &[&THREE_COPIES[..], &["-m", "256"], &LONG_TIMEOUTS].concat());
     for count in [12, 48] {
         let keys: Vec<String> = (0..count).map(|number| format!("long{number}")).collect();
         let answers = at_once(&cluster.nodes[0], count, |client, at| {

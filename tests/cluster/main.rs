@@ -38,3 +38,6 @@ mod write_ahead_log;
 
 /// Three copies, two of which take part in every request.
 const THREE_COPIES: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
+
+/// For tests of healthy nodes that move much data: a busy machine must not cause a timeout.
+const LONG_TIMEOUTS: [&str; 4] = ["--operation-timeout", "60s", "--dead-after", "60s"];
