@@ -286,7 +286,7 @@ fn trim_heap() {
     };
 }
 
-/// The same as [`discard`], for a part of a file.
+/// Returns the pages of a part of a mapped file to the kernel.
 pub fn discard_shared(memory: &mut [u8]) {
     discard(memory, true);
 }
