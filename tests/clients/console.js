@@ -85,7 +85,7 @@ async function showsTheNode(page) {
   await press(page, "Find");
   await see(page, "Stored on only.");
   await open(page, "Settings");
-  await see(page, "A larger item is refused.");
+  await see(page, "Largest accepted item");
   await see(page, "calls of 0 µs or more");
   await open(page, "Hot keys");
   await page.getByRole("link", { name: KEY_SHOWN }).first().press("Enter");
