@@ -38,6 +38,7 @@ mod latecomers;
 mod link_loss_probes;
 mod liveness;
 mod log_lines;
+mod majority;
 mod names;
 mod outdated;
 mod rebalancing;
@@ -401,22 +402,6 @@ impl Governor {
             let to = alive.swap_remove(chosen);
             send_consensus(to, ConsensusMessage::RequestChange(change.clone()), effects);
         }
-    }
-
-    /// Members that will not come back: dead for long, or alive under a later boot.
-    fn update_gone(&mut self, now: Instant) {
-        let forget_after = self.settings.membership.forget_after;
-        let Some(roster) = self.consensus.roster() else { return };
-        let gone = |member: &&RosterMember| {
-            self.known.get(&member.key).is_some_and(|known| {
-                let later = known.identity.boot > member.boot;
-                later || (!known.alive && now.since(known.since) >= forget_after)
-            })
-        };
-        self.gone =
-            roster.members().iter().filter(gone).map(|member| (member.key, member.boot)).collect();
-        let Identity { key, boot, .. } = *self.identity();
-        assert!(!self.gone.contains(&(key, boot)), "whoever decides is there");
     }
 
     fn send_to_all(&self, message: &NodeMessage<'_>, effects: &mut Vec<GovernorEffect>) {

@@ -1,0 +1,125 @@
+use ringlane_seeded::prelude::*;
+
+use super::*;
+
+pub(crate) fn member(id: &str, boot: u64) -> RosterMember {
+    RosterMember::new(id, Boot(boot), SocketAddr::new([127, 0, 0, 1].into(), 7946))
+}
+
+fn removal(id: &str, boot: u64) -> RosterChange {
+    RosterChange::Remove { key: NodeKey::of(id), boot: Boot(boot) }
+}
+
+fn ids(roster: &Roster) -> Vec<&str> {
+    roster.members().iter().map(|member| &*member.id).collect()
+}
+
+#[test]
+fn each_decision_is_chained_to_the_one_before() {
+    let first = Roster::initial(member("b", 1), 42);
+    let second = first.with(&[RosterChange::Add(member("a", 1))]).unwrap();
+    assert_eq!((second.epoch, second.parent), (2, first.digest()));
+    assert_eq!(ids(&second), ["a", "b"]);
+    let other = Roster::initial(member("b", 1), 43);
+    assert_ne!(other.digest(), first.digest(), "two foundings are two histories");
+}
+
+#[test]
+fn a_restarted_node_gets_another_slot_and_a_new_weight_keeps_it() {
+    let roster =
+        Roster::initial(member("a", 1), 0).with(&[RosterChange::Add(member("b", 1))]).unwrap();
+    let slot = |roster: &Roster| roster.member(NodeKey::of("b")).unwrap().slot;
+    let restarted = roster.with(&[RosterChange::Add(member("b", 2))]).unwrap();
+    assert_ne!(slot(&restarted), slot(&roster));
+    let heavier = RosterMember { weight: 3, ..member("b", 1) };
+    assert_eq!(slot(&roster.with(&[RosterChange::Add(heavier)]).unwrap()), slot(&roster));
+}
+
+#[test]
+fn what_is_in_effect_or_overtaken_changes_nothing() {
+    let roster =
+        Roster::initial(member("a", 5), 0).with(&[RosterChange::Add(member("b", 5))]).unwrap();
+    let earlier_life = RosterChange::Add(member("b", 4));
+    for change in
+        [RosterChange::Add(member("b", 5)), earlier_life, removal("b", 4), removal("c", 1)]
+    {
+        assert!(roster.satisfies(&change));
+        assert_eq!(roster.with(&[change]), None);
+    }
+}
+
+#[test]
+fn a_founding_with_old_data_gives_way_to_one_that_was_made_without_its_founder() {
+    let refounded = |ids: &[&str]| {
+        let founder = |id: &&str| RosterMember { data: MemberData::FOUNDING, ..member(id, 1) };
+        Roster::refounded(founder(&ids[0]), ids.iter().map(founder).collect(), 7, 1)
+    };
+    let (unheard, serving) = (refounded(&["a", "b", "c"]), refounded(&["b", "c"]));
+    assert!(serving.supersedes(&unheard) && !unheard.supersedes(&serving));
+    for lone in [Roster::initial(member("b", 2), 1), refounded(&["a"])] {
+        assert!(serving.supersedes(&lone) && !lone.supersedes(&serving));
+    }
+}
+
+#[test]
+fn the_last_member_cannot_be_removed() {
+    let roster = Roster::initial(member("a", 1), 0);
+    assert_eq!(roster.with(&[removal("a", 1)]), None);
+}
+
+#[test]
+fn a_replaced_member_keeps_its_seat_and_takes_its_keys_back() {
+    let replacement = |id: &str| RosterChange::Replace { key: NodeKey::of(id), boot: Boot(1) };
+    let whole = Roster::initial(member("a", 1), 0)
+        .with(&[RosterChange::Add(member("b", 1)), RosterChange::Add(member("c", 1))])
+        .unwrap();
+    let without = whole.with(&[replacement("b")]).unwrap();
+    assert_eq!(ids(&without), ["a", "b", "c"]);
+    let ring = without.ring(RingParameters::default()).unwrap();
+    assert_eq!((ring.shares()[1], ring.point_count()), (0, 300));
+    assert_eq!(without.with(&[replacement("b")]), None);
+    // Somebody has to hold the keys.
+    let alone = without.with(&[replacement("a"), replacement("c")]).unwrap();
+    assert_eq!(alone.member(NodeKey::of("c")).unwrap().weight, 1);
+    assert_eq!(alone.with(&[removal("c", 1)]), None);
+    let back = without.with(&[RosterChange::Add(member("b", 1))]).unwrap();
+    assert_eq!(back.members(), whole.members());
+}
+
+#[test]
+fn slots_stay_distinct_however_often_nodes_come_and_go() {
+    let mut roster = Roster::initial(member("a", 1), 0);
+    for boot in 1..3000u64 {
+        let id = format!("n{}", boot % 7);
+        roster = roster.with(&[RosterChange::Add(member(&id, boot))]).unwrap();
+        let mut slots: Vec<u16> = roster.members().iter().map(|member| member.slot).collect();
+        slots.sort_unstable();
+        slots.dedup();
+        assert_eq!(slots.len(), roster.members().len());
+    }
+}
+
+#[test]
+fn a_roster_survives_the_wire_with_its_digest() {
+    let roster = Roster::initial(member("a", 1), 7)
+        .with(&[RosterChange::Add(RosterMember {
+            weight: 9,
+            zone: "east".into(),
+            rank: 4,
+            ..member("größe", 3)
+        })])
+        .unwrap();
+    let mut bytes = Vec::new();
+    roster.write(&mut bytes);
+    let mut reader = Reader::new(&bytes);
+    assert_eq!(Roster::read(&mut reader), Ok(roster));
+    assert_eq!(reader.end(), Ok(()));
+}
+
+proptest! {
+    #[test]
+    fn any_bytes_are_taken_without_panic(bytes: Vec<u8>) {
+        let _ = Roster::read(&mut Reader::new(&bytes));
+        let _ = RosterChange::read(&mut Reader::new(&bytes));
+    }
+}
