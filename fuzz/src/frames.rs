@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringlane_cluster::frame::{LinkFrameError, Opened};
 use ringlane_cluster::handshake::{
-    HEAD_BYTES, Handshake, HandshakeError, HandshakeStep, LinkSession, MESSAGE_BYTES_MAX, Party,
+    HEAD_BYTES, Handshake, HandshakeError, HandshakeStep, LinkSession, MESSAGE_BYTES_MAX, Party, VERSION,
 };
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::keys::{AuthKey, Keyring};
@@ -51,6 +51,7 @@ fn parties(keys: [Option<Keyring>; 2]) -> [Arc<Party>; 2] {
             hash_seed: 77,
             frame_bytes_max: 1 << 20,
             clients: ClientEndpoint { port: 11211, ..ClientEndpoint::default() },
+            link_version: VERSION,
             terms: terms(),
             key: keys.next().expect("one for each"),
             listed: None,

@@ -51,6 +51,7 @@ mod returning;
 mod steering;
 #[cfg(test)]
 mod tests;
+mod upgrading;
 mod vouching;
 
 pub use event::{GovernorEffect, GovernorEvent, LogLine, MemberStatus};
@@ -344,7 +345,7 @@ impl Governor {
             let removals = self.gone.iter().map(|&(key, boot)| RosterChange::Remove { key, boot });
             let removals = removals.chain(self.removal_of_outdated(effects));
             let changes: Vec<_> = removals.chain(self.replacements(now)).collect();
-            for change in changes {
+            for change in changes.into_iter().chain(self.upgrade()) {
                 self.agree(ConsensusEvent::RequestChange(change), now, effects);
             }
         }
@@ -483,7 +484,9 @@ impl Governor {
             NodeMessage::Consensus(message) => {
                 // A late message must not add a node that has left or is gone.
                 if let ConsensusMessage::RequestChange(RosterChange::Add(member)) = &message
-                    && !(member.key == from && self.is_boot_alive(member))
+                    && !(member.key == from
+                        && self.is_boot_alive(member)
+                        && self.speaks_link_version(member))
                 {
                     return;
                 }

@@ -29,6 +29,9 @@
 //! refusal can state its reason, which appears in both logs. Refused: TLS, which would need an
 //! authority where nodes share a secret.
 //!
+//! The dialler proposes the highest version that both nodes speak, and the acceptor replies in it.
+//! Gossip carries each node's highest version, because version 17 refuses any other hello.
+//!
 //! Two nodes dial each other once: the one with the smaller key dials.
 
 use std::sync::Arc;
@@ -39,6 +42,7 @@ use super::frame::{BODY_BYTES_MAX, Opener, Sealer};
 use super::identity::{Boot, NodeKey};
 use super::keys::{AuthKey, Keyring};
 use super::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
+pub use super::link::{VERSION, VERSION_MIN};
 use super::membership::{self, Terms};
 use ringlane_types::wire::{Reader, Writer};
 
@@ -50,9 +54,6 @@ mod tests;
 use facts::{PeerHello, read_facts, write_facts};
 pub use noise::Ephemeral;
 use noise::{Exchange, SessionKeys, Side};
-
-/// The version of this handshake, of frames and of all messages in them.
-pub const VERSION: u16 = 17;
 
 /// Bytes of a message before its length is known.
 pub const HEAD_BYTES: usize = 7;
@@ -78,6 +79,8 @@ pub struct Party {
     pub frame_bytes_max: u32,
     /// Where it takes clients.
     pub clients: ClientEndpoint,
+    /// The link version that it proposes when it dials, and the highest that it accepts.
+    pub link_version: u16,
     /// What both must have in common.
     pub terms: Terms,
     /// The cluster's key.
@@ -241,7 +244,7 @@ impl Handshake {
         let keys = party.key.as_ref();
         let mut exchange = keys.map(|keys| Exchange::new(Side::Dialler, &keys.used, &ephemeral));
         let mut facts = Vec::new();
-        write_facts(&party, core, peer, pass, &mut facts);
+        write_facts(&party, party.link_version, core, peer, pass, &mut facts);
         introduce(Kind::Hello, facts, exchange.as_mut(), out).expect("it depends on no input");
         Self { party, state: State::Dialled { peer, core, exchange } }
     }
@@ -351,7 +354,7 @@ impl Handshake {
         }
         let peer = Peer { node: NodeKey::of(&other.id), core: other.core };
         let mut facts = Vec::new();
-        write_facts(&self.party, other.to_core, peer, 0, &mut facts);
+        write_facts(&self.party, other.version, other.to_core, peer, 0, &mut facts);
         introduce(Kind::Welcome, facts, exchange.as_mut(), out)?;
         let caller = Caller { node: peer.node, boot: other.boot, pass: other.pass };
         assert!(caller.node < me, "of two nodes the smaller dials");
@@ -405,10 +408,10 @@ impl Handshake {
         let mut reader = Reader::new(body);
         // Everything behind the version belongs to it.
         let version = reader.u16().map_err(|_| HandshakeError::Malformed)?;
-        if version != VERSION {
+        if !(VERSION_MIN..=self.party.link_version).contains(&version) {
             return Err(HandshakeError::Refused(HandshakeRefusal::Version));
         }
-        let other = read_facts(&mut reader).map_err(|_| HandshakeError::Malformed)?;
+        let other = read_facts(version, &mut reader).map_err(|_| HandshakeError::Malformed)?;
         let noise = reader.rest();
         if noise.len() != if other.keyed { noise::MESSAGE_BYTES } else { 0 } {
             return Err(HandshakeError::Malformed);

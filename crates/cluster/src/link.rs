@@ -9,6 +9,11 @@ use core::net::IpAddr;
 use super::identity::{Boot, NodeKey};
 use ringlane_types::hash::core_of;
 
+/// The highest link version: that of the handshake, of frames and of all messages in them.
+pub const VERSION: u16 = 18;
+/// The lowest link version that this release speaks.
+pub const VERSION_MIN: u16 = 17;
+
 /// In place of a core's number: the control executor, which speaks for the node.
 pub const NODE_CORE: u16 = u16::MAX;
 

@@ -53,6 +53,7 @@ mod swim_timers;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod trailer;
 mod update_filter;
 
 use contacts::{Contacts, Secret};
@@ -63,6 +64,7 @@ pub use event::{Health, MembershipEffect, MembershipEvent, MembershipSettings};
 use suspicion::Suspicions;
 use swim_timers::SwimTimers;
 pub use terms::{GossipRefusal, Terms};
+use trailer::TRAILER_BYTES;
 
 /// Maximum members, including dead ones, remembered for finding the cluster again.
 const KNOWN_MAX: usize = 2048;
@@ -80,14 +82,15 @@ pub(crate) const JOIN_PERIOD: Duration = Duration::from_secs(15);
 
 const _: () = {
     assert!(
-        envelope::HEAD_BYTES + event::GOSSIP_BYTES_MAX + TAG_BYTES <= DATAGRAM_BYTES_MAX,
+        envelope::HEAD_BYTES + event::GOSSIP_BYTES_MAX + TRAILER_BYTES + TAG_BYTES
+            <= DATAGRAM_BYTES_MAX,
         "gossip fits a datagram"
     );
     assert!(JOIN_PERIOD_ALONE.as_millis() < JOIN_PERIOD.as_millis());
     assert!(KNOWN_MAX > ringlane_ring::NODES_MAX, "no member is forgotten for another");
     assert!(update_filter::MEMBERS_MAX >= KNOWN_MAX);
     assert!(
-        envelope::HEAD_BYTES + JOIN_ACK_BYTES_MAX + TAG_BYTES <= DATAGRAM_BYTES_MAX,
+        envelope::HEAD_BYTES + JOIN_ACK_BYTES_MAX + TRAILER_BYTES + TAG_BYTES <= DATAGRAM_BYTES_MAX,
         "a join probe is not cut into fragments"
     );
 };
@@ -281,6 +284,11 @@ impl Membership {
     /// it gave none.
     pub fn pass_to(&self, address: SocketAddr) -> u64 {
         self.datagrams.contacts.cookie_of(address).unwrap_or(0)
+    }
+
+    /// The highest link version of the node at `address`; the lowest until that node has replied.
+    pub(crate) fn link_version_at(&self, address: SocketAddr) -> u16 {
+        self.datagrams.contacts.trailer_of(address).link_version
     }
 
     /// Changes the keys of a cluster that has one.

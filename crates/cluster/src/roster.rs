@@ -14,6 +14,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::identity::{Boot, NodeKey};
+use super::link::{VERSION, VERSION_MIN};
 use super::quorum::AgreedQuorums;
 use super::version::TieBreaker;
 use ringlane_ring::{
@@ -29,8 +30,11 @@ pub use member_data::MemberData;
 
 /// No cluster takes this many decisions; a roster that claims to be later is not followed.
 const EPOCH_MAX: u64 = 1 << 48;
+/// Set in the encoded `next_slot` if a link version follows. Version 17 has no such field.
+const HAS_LINK_VERSION: u16 = 1 << 15;
 
 const _: () = {
+    assert!(TieBreaker::SLOTS <= HAS_LINK_VERSION, "no slot has that bit");
     assert!(NODES_MAX <= TieBreaker::SLOTS as usize, "each member has a slot of its own");
     assert!(NODES_MAX <= u16::MAX as usize, "members are counted in 16 bits");
     assert!(NODE_ID_BYTES_MAX <= u8::MAX as usize, "an id stands behind one byte of length");
@@ -98,6 +102,13 @@ pub enum RosterChange {
     },
     /// Use these quorums, unless others have got their number first.
     Quorums(AgreedQuorums),
+    /// Raise the link version, unless the members have changed.
+    Upgrade {
+        /// The epoch whose members all speak `version`.
+        epoch: u64,
+        /// The new link version.
+        version: u16,
+    },
 }
 
 /// The members in one epoch. An immutable value.
@@ -111,6 +122,7 @@ pub struct Roster {
     pub lineage: u64,
     /// The quorums in effect.
     pub quorums: AgreedQuorums,
+    link_version: u16,
     /// The first slot to try for the next member.
     next_slot: u16,
     /// Sorted by id.
@@ -125,7 +137,22 @@ impl Roster {
         let members = vec![RosterMember { slot: 0, ..founder }];
         let quorums = AgreedQuorums::default();
         let (parent, lineage) = (random, random);
-        Self { epoch: 1, parent, lineage, quorums, next_slot: 1, members, digest: 0 }.with_digest()
+        let link_version = VERSION;
+        Self { epoch: 1, parent, lineage, quorums, link_version, next_slot: 1, members, digest: 0 }
+            .with_digest()
+    }
+
+    /// The same roster for members that speak only `link_version`.
+    #[must_use]
+    pub fn at_link_version(self, link_version: u16) -> Self {
+        assert!((VERSION_MIN..=VERSION).contains(&link_version));
+        Self { link_version, ..self }.with_digest()
+    }
+
+    /// The link version that all members speak. No later roster has a lower one.
+    #[inline]
+    pub fn link_version(&self) -> u16 {
+        self.link_version
     }
 
     /// The first roster of a cluster of this `lineage` that `founder` founds anew, together with `others`.
@@ -193,6 +220,9 @@ impl Roster {
                 !self.has(*key, *boot) || !self.others_hold_keys(*key) || self.is_replaced(*key)
             }
             RosterChange::Quorums(wanted) => self.quorums.number >= wanted.number,
+            RosterChange::Upgrade { epoch, version } => {
+                self.epoch != *epoch || self.link_version >= *version
+            }
             RosterChange::Remove { key, boot } => {
                 !self.has(*key, *boot) || !self.others_hold_keys(*key)
             }
@@ -232,12 +262,16 @@ impl Roster {
                     replaced.expect("not settled, so a member").weight = 0;
                 }
                 RosterChange::Quorums(wanted) => next.quorums = *wanted,
+                RosterChange::Upgrade { version, .. } => next.link_version = *version,
                 RosterChange::Remove { key, .. } => {
                     next.members.retain(|member| member.key != *key)
                 }
             }
         }
-        if next.members == self.members && next.quorums == self.quorums {
+        if next.members != self.members {
+            // A new member may speak only the current version.
+            next.link_version = self.link_version;
+        } else if next.quorums == self.quorums && next.link_version == self.link_version {
             return None;
         }
         next.epoch = self.epoch + 1;
@@ -315,7 +349,12 @@ impl Roster {
     pub(crate) fn write_after(&self, former: Option<&Self>, out: &mut impl Writer) {
         out.put_u64(self.epoch);
         out.put_u64(self.parent);
-        out.put_u16(self.next_slot);
+        if self.link_version == VERSION_MIN {
+            out.put_u16(self.next_slot);
+        } else {
+            out.put_u16(self.next_slot | HAS_LINK_VERSION);
+            out.put_u16(self.link_version);
+        }
         out.put_u16(self.members.len() as u16);
         for member in &self.members {
             let Some(Self { members: known, .. }) = former else {
@@ -345,7 +384,12 @@ impl Roster {
         reader: &mut Reader<'_>,
     ) -> Result<Self, CodecError> {
         let (epoch, parent) = (reader.u64()?, reader.u64()?);
-        let (next_slot, count) = (reader.u16()?, reader.u16()?);
+        let slot_field = reader.u16()?;
+        let link_version = match slot_field & HAS_LINK_VERSION {
+            0 => VERSION_MIN,
+            _ => read_raised_version(reader)?,
+        };
+        let (next_slot, count) = (slot_field & !HAS_LINK_VERSION, reader.u16()?);
         if next_slot >= TieBreaker::SLOTS || !(1..=NODES_MAX).contains(&(count as usize)) {
             return Err(CodecError::Unknown);
         }
@@ -362,9 +406,16 @@ impl Roster {
         let members = (0..count).map(member).collect::<Result<Vec<_>, _>>()?;
         let (quorums, lineage) = (AgreedQuorums::read_from(reader)?, reader.u64()?);
         let roster =
-            Self { epoch, parent, lineage, quorums, next_slot, members, digest: 0 }.with_digest();
+            Self { epoch, parent, lineage, quorums, link_version, next_slot, members, digest: 0 }
+                .with_digest();
         if roster.is_well_formed() { Ok(roster) } else { Err(CodecError::Unknown) }
     }
+}
+
+/// Reads a supported link version above the lowest.
+fn read_raised_version(reader: &mut Reader<'_>) -> Result<u16, CodecError> {
+    let version = reader.u16()?;
+    (VERSION_MIN + 1..=VERSION).contains(&version).then_some(version).ok_or(CodecError::Unknown)
 }
 
 impl fmt::Display for Roster {
@@ -427,6 +478,11 @@ impl RosterChange {
                 out.put_u64(key.0);
                 out.put_u64(boot.0);
             }
+            RosterChange::Upgrade { epoch, version } => {
+                out.put_u8(5);
+                out.put_u64(*epoch);
+                out.put_u16(*version);
+            }
             RosterChange::Quorums(quorums) => {
                 out.put_u8(4);
                 quorums.write_to(out);
@@ -454,6 +510,10 @@ impl RosterChange {
                 Ok(RosterChange::Replace { key: NodeKey(reader.u64()?), boot: Boot(reader.u64()?) })
             }
             4 => AgreedQuorums::read_from(reader).map(RosterChange::Quorums),
+            5 => Ok(RosterChange::Upgrade {
+                epoch: reader.u64()?,
+                version: read_raised_version(reader)?,
+            }),
             _ => Err(CodecError::Unknown),
         }
     }

@@ -146,11 +146,10 @@ impl RosterConsensus {
                 self.message(from, message, situation, now, effects);
             }
             ConsensusEvent::RequestChange(change) => self.request(change, now),
-            ConsensusEvent::FoundCluster { member, random } => {
+            ConsensusEvent::FoundCluster(roster) => {
                 assert!(self.log.is_empty(), "a member founds no cluster");
-                self.adopt(Arc::new(Roster::initial(member, random)), now, effects);
+                self.adopt(Arc::new(roster), now, effects);
             }
-            ConsensusEvent::Refound(roster) => self.adopt(Arc::new(roster), now, effects),
         }
     }
 
@@ -158,7 +157,7 @@ impl RosterConsensus {
     /// when they were made.
     pub(crate) fn withdraw_judgements(&mut self) {
         self.requests.retain(|request| match request.change {
-            RosterChange::Replace { .. } => false,
+            RosterChange::Replace { .. } | RosterChange::Upgrade { .. } => false,
             RosterChange::Remove { key, .. } => key == self.me,
             RosterChange::Add(_) | RosterChange::Quorums(_) => true,
         });
@@ -504,6 +503,10 @@ impl RosterConsensus {
     fn adopt(&mut self, roster: Arc<Roster>, now: Instant, effects: &mut Vec<ConsensusEffect>) {
         let continues = |current: &Arc<Roster>| roster.continues(current);
         assert!(self.roster().is_none_or(continues), "each decision follows the one before it");
+        if self.roster().is_some_and(|current| current.link_version() < roster.link_version()) {
+            // Joining nodes repeat their requests, which are then checked against the new version.
+            self.requests.retain(|request| !matches!(request.change, RosterChange::Add(_)));
+        }
         self.log.push_back(roster.clone());
         if self.log.len() > CHAIN_MAX {
             self.log.pop_front();

@@ -37,7 +37,7 @@ use ringlane_cluster::governor::{
     Governor, GovernorEffect, GovernorEvent, GovernorSettings, LogLine,
 };
 use ringlane_cluster::governor_notice::GovernorNotice;
-use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party};
+use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party, VERSION};
 use ringlane_cluster::identity::{Identity, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_config::ClusterConfig;
@@ -114,6 +114,7 @@ impl ClusterDriver {
             hash_seed,
             frame_bytes_max: frame_bytes_max(&node.config, config),
             clients: node.config.client_endpoint_at(Some(advertised)),
+            link_version: VERSION,
             terms: config.terms(),
             key: config.key.clone().map(Into::into),
             listed: config.listed(),
@@ -453,7 +454,8 @@ impl ClusterDriver {
             self.dialling.set(self.dialling.get() + 1);
             let driver = self.clone();
             let task = async move {
-                let party = driver.party();
+                let link_version = driver.state.borrow().governor.link_version_with(dial.address);
+                let party = Arc::new(Party { link_version, ..Party::clone(&driver.party()) });
                 let pass = driver.state.borrow().governor.pass_to(dial.address);
                 let outcome = handshake_io::dial(party.clone(), &dial, pass).await;
                 driver.dialling.set(driver.dialling.get() - 1);

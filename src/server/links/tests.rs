@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::*;
 use ringlane_cluster::frame::HEAD_BYTES;
-use ringlane_cluster::handshake::{Handshake, HandshakeStep, Party};
+use ringlane_cluster::handshake::{Handshake, HandshakeStep, Party, VERSION};
 use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::membership::Terms;
@@ -30,6 +30,7 @@ fn sessions(boot: u64, frame_bytes_max: u32) -> [Box<LinkSession>; 2] {
             hash_seed: 7,
             frame_bytes_max,
             clients: ClientEndpoint::default(),
+            link_version: VERSION,
             terms: Terms::new("test", RingParameters::default(), Replication::default()),
             key: Some(AuthKey::from_file_contents(b"secret").into()),
             listed: None,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlane::config::ClusterConfig;
-use ringlane_cluster::handshake::{HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, Party};
+use ringlane_cluster::handshake::{
+    HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, Party, VERSION,
+};
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, Peer};
 use ringlane_harness::Client;
@@ -162,6 +164,7 @@ fn an_outsider_has_no_link_with_a_node_without_a_key() {
         hash_seed: 1,
         frame_bytes_max: 9 << 20,
         clients: ClientEndpoint::default(),
+        link_version: VERSION,
         terms: ClusterConfig::new(node.cluster_address()).terms(),
         key: None,
         listed: None,

@@ -123,15 +123,23 @@ impl Governor {
         assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
         let (member, random) = (self.own_entry(), self.seed.random());
         log(effects, false, member.key.0, format!("bootstrapping a cluster as {}", member.id));
-        let Some(heritage) = self.heritage(now) else {
-            return self.agree(ConsensusEvent::FoundCluster { member, random }, now, effects);
+        let roster = match self.heritage(now) {
+            None => Roster::initial(member, random),
+            Some(heritage) => {
+                self.vouching.horizon = self.vouching.horizon.max(heritage.horizon);
+                self.flush(&heritage.flushed, effects);
+                let own =
+                    heritage.founders.iter().find(|founder| founder.key == member.key).cloned();
+                Roster::refounded(
+                    own.unwrap_or(member),
+                    heritage.founders,
+                    heritage.lineage,
+                    random,
+                )
+            }
         };
-        self.vouching.horizon = self.vouching.horizon.max(heritage.horizon);
-        self.flush(&heritage.flushed, effects);
-        let own = heritage.founders.iter().find(|founder| founder.key == member.key).cloned();
-        let roster =
-            Roster::refounded(own.unwrap_or(member), heritage.founders, heritage.lineage, random);
-        self.agree(ConsensusEvent::Refound(roster), now, effects);
+        let roster = roster.at_link_version(self.common_link_version());
+        self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
     }
 
     /// Why this node belongs to no cluster yet; `None` once it knows of one.

@@ -7,6 +7,7 @@ use crate::version::Version;
 use ringlane_types::key::{Database, Databases};
 
 mod steering;
+mod upgrading;
 
 const STEP: Duration = Duration::from_millis(20);
 /// A node without a cluster has said within this time what it waits for.
@@ -20,6 +21,8 @@ struct World {
     /// What a new view brings never arrives.
     unsettled: bool,
     replication: Replication,
+    /// That of the nodes started from now on.
+    link_version: u16,
 }
 
 struct Node {
@@ -42,6 +45,7 @@ impl World {
             unlinked: false,
             unsettled: false,
             replication: Replication::default(),
+            link_version: crate::link::VERSION,
         }
     }
 
@@ -50,6 +54,7 @@ impl World {
         let terms = Terms::new("test", ring, self.replication);
         let mut membership = MembershipSettings::new(terms);
         membership.join = join.iter().map(|number| address(*number)).collect();
+        membership.link_version = self.link_version;
         membership.forget_after = Duration::from_secs(20);
         let boot = Boot(self.now.as_millis());
         let identity = Identity::new(id, boot, address(number), address(number));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::super::identity::{Boot, NodeKey};
 use super::super::link::{ClientEndpoint, NODE_CORE, Peer};
 use super::super::membership::Terms;
-use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, VERSION, noise};
+use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, noise};
 use ringlane_ring::NODE_ID_BYTES_MAX;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -28,6 +28,7 @@ const _: () = {
 /// What the other side said of itself.
 #[derive(Debug)]
 pub(super) struct PeerHello {
+    pub version: u16,
     pub terms: Terms,
     pub keyed: bool,
     pub id: Arc<str>,
@@ -43,8 +44,15 @@ pub(super) struct PeerHello {
 }
 
 /// Appends what `party` says of itself.
-pub(super) fn write_facts(party: &Party, core: u16, to: Peer, pass: u64, out: &mut Vec<u8>) {
-    out.put_u16(VERSION);
+pub(super) fn write_facts(
+    party: &Party,
+    version: u16,
+    core: u16,
+    to: Peer,
+    pass: u64,
+    out: &mut Vec<u8>,
+) {
+    out.put_u16(version);
     party.terms.write(out);
     out.put_u8(party.key.is_some() as u8);
     out.put_short(party.id.as_bytes());
@@ -64,7 +72,7 @@ pub(super) fn write_facts(party: &Party, core: u16, to: Peer, pass: u64, out: &m
 }
 
 /// What the other side says of itself.
-pub(super) fn read_facts(reader: &mut Reader<'_>) -> Result<PeerHello, CodecError> {
+pub(super) fn read_facts(version: u16, reader: &mut Reader<'_>) -> Result<PeerHello, CodecError> {
     let terms = Terms::read(reader)?;
     let keyed = match reader.u8()? {
         0 => false,
@@ -76,6 +84,7 @@ pub(super) fn read_facts(reader: &mut Reader<'_>) -> Result<PeerHello, CodecErro
         return Err(CodecError::Unknown);
     }
     let other = PeerHello {
+        version,
         terms,
         keyed,
         id: id.into(),

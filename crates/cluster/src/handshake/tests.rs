@@ -28,6 +28,7 @@ fn party(id: &str, key: Option<&[u8]>) -> Party {
         hash_seed: 77,
         frame_bytes_max: 1 << 20,
         clients: clients(),
+        link_version: VERSION,
         terms: terms("test"),
         key: key.map(|key| AuthKey::from_file_contents(key).into()),
         listed: None,
@@ -329,5 +330,16 @@ fn a_dialler_is_answered_under_whichever_accepted_key_it_uses() {
         parties[1].key = Some(Keyring { used, other: Some(other) });
         let met = meet_with(&parties, [2, 3], EPHEMERALS, |_, _, _| {});
         assert_eq!(met.sessions.map(|session| session.is_some()), [is_accepted; 2]);
+    }
+}
+
+#[test]
+fn the_acceptor_replies_in_the_proposed_version() {
+    for version in VERSION_MIN..=VERSION {
+        let mut parties = pair(Some(b"secret"));
+        parties[0].link_version = version;
+        let met = meet(&parties);
+        assert_eq!(met.failures, [None, None]);
+        assert_eq!(met.said[1][0][HEAD_BYTES..][..2], version.to_le_bytes());
     }
 }

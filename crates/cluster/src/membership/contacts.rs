@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::super::identity::{Boot, Identity, NodeKey};
 use super::super::keys::AuthKey;
+use super::trailer::Trailer;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Writer;
 
@@ -82,6 +83,8 @@ struct Contact {
     cookie: Option<u64>,
     /// Who has answered there: in which boot, and in which renewal of it.
     who: Option<(NodeKey, Boot, u32)>,
+    /// What that node last stated about itself.
+    trailer: Trailer,
     heard_at: Instant,
     probed_at: Option<Instant>,
     /// Gossip that waits for the cookie.
@@ -101,6 +104,16 @@ impl Contacts {
     /// What gossip to `address` must carry; `None` until that is known.
     pub(super) fn cookie_of(&self, address: SocketAddr) -> Option<u64> {
         self.by_address.get(&address)?.cookie
+    }
+
+    /// What the node at `address` last stated about itself.
+    pub(super) fn trailer_of(&self, address: SocketAddr) -> Trailer {
+        self.by_address.get(&address).map_or(Trailer::ABSENT, |contact| contact.trailer)
+    }
+
+    /// Records the trailer of a datagram that provably came from `address`.
+    pub(super) fn note_trailer(&mut self, address: SocketAddr, trailer: Trailer, now: Instant) {
+        self.contact(address, now).trailer = trailer;
     }
 
     /// Keeps gossip to `address` until its cookie is known, in place of what waited before.
@@ -191,6 +204,7 @@ impl Contacts {
         self.by_address.entry(address).or_insert(Contact {
             cookie: None,
             who: None,
+            trailer: Trailer::ABSENT,
             heard_at: now,
             probed_at: None,
             held: None,

@@ -13,6 +13,7 @@ use aes_gcm_siv::{AeadInOut, Aes256GcmSiv, KeyInit, Nonce};
 use super::super::identity::{Boot, NodeKey};
 use super::super::keys::{AuthKey, Keyring, TAG_BYTES};
 use super::contacts::Secret;
+use super::trailer::{TRAILER_BYTES, Trailer};
 use super::{GossipRefusal, MembershipSettings, Terms};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
@@ -67,10 +68,12 @@ pub(super) struct Head {
     pub shown: u64,
     /// What its sender wants to see.
     pub cookie: u64,
+    /// Taken from the end of the body.
+    pub trailer: Trailer,
 }
 
 /// What a datagram turned out to be.
-pub(super) enum Opened<'b> {
+pub(super) enum Opened {
     /// Nothing of ours.
     Noise,
     /// Not to be believed. `tell`: its sender asked to be let in and deserves an answer.
@@ -78,7 +81,7 @@ pub(super) enum Opened<'b> {
     /// Its sender claims to refuse us; the nonce shows whether it was asked.
     RefusedUs { reason: GossipRefusal, nonce: u64, other: Option<IdHolder> },
     /// Of the right cluster. What it proves beyond that tell its nonce, or the cookie it shows.
-    Accepted { kind: Kind, head: Head, body: Cow<'b, [u8]> },
+    Accepted { kind: Kind, head: Head, body: Vec<u8> },
 }
 
 /// The process that runs under our id, as somebody says.
@@ -102,6 +105,8 @@ pub(super) struct Envelope {
     senders: HashMap<(NodeKey, Boot), Sender>,
     /// What cookies are made of.
     pub secret: Secret,
+    /// Appended to every body but that of a refusal.
+    pub trailer: Trailer,
 }
 
 /// The numbers an authenticated sender has used.
@@ -127,6 +132,7 @@ impl Envelope {
             clocks_differ_max: settings.clocks_differ_max,
             senders: HashMap::new(),
             secret,
+            trailer: Trailer { link_version: settings.link_version },
         }
     }
 
@@ -147,7 +153,7 @@ impl Envelope {
         let former = self.sequence;
         self.sequence = (now.as_millis() << COUNTER_BITS).max(former + 1);
         assert!(self.sequence > former, "each datagram has a number of its own");
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len() + TAG_BYTES);
+        let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len() + TRAILER_BYTES + TAG_BYTES);
         bytes.put_u32(MAGIC);
         bytes.put_u8(kind as u8 | if self.ciphers.is_empty() { 0 } else { TAGGED });
         self.terms.write(&mut bytes);
@@ -158,6 +164,9 @@ impl Envelope {
         bytes.put_u64(self.secret.cookie(to));
         assert!(bytes.len() == HEAD_BYTES);
         bytes.extend_from_slice(body);
+        if kind != Kind::Refused {
+            self.trailer.write(&mut bytes);
+        }
         if let Some(cipher) = self.ciphers.first() {
             let (clear, secret) = bytes.split_at_mut(kind.clear_bytes(HEAD_BYTES + body.len()));
             let nonce = nonce(self.sender, self.sequence);
@@ -167,7 +176,7 @@ impl Envelope {
         bytes
     }
 
-    pub(super) fn open<'b>(&mut self, bytes: &'b [u8], now: Instant) -> Opened<'b> {
+    pub(super) fn open(&mut self, bytes: &[u8], now: Instant) -> Opened {
         if bytes.first_chunk::<4>().is_some_and(|magic| MAGICS_BEFORE.contains(magic)) {
             // Its sender would not understand why.
             return Opened::Refused { reason: GossipRefusal::Version, tell: false };
@@ -185,7 +194,6 @@ impl Envelope {
             return Opened::Noise;
         };
         let (sender, boot) = (NodeKey(sender), Boot(boot));
-        let head = Head { sender, boot, shown, cookie };
         let (tagged, kind) = (kind & TAGGED != 0, kind & !TAGGED);
         let kinds = [Kind::Gossip, Kind::JoinProbe, Kind::JoinAck, Kind::Refused, Kind::Cookie];
         let Some(&kind) = kinds.iter().find(|known| **known as u8 == kind) else {
@@ -219,7 +227,9 @@ impl Envelope {
         if tagged && !self.first_time(sender, boot, sequence, now) {
             return Opened::Refused { reason: GossipRefusal::Replay, tell: false };
         }
-        Opened::Accepted { kind, head, body }
+        let (message, trailer) = Trailer::split(&body);
+        let body = message.to_vec();
+        Opened::Accepted { kind, head: Head { sender, boot, shown, cookie, trailer }, body }
     }
 
     /// The body of a datagram with head and tag, if it was sealed with an accepted key.
@@ -290,7 +300,7 @@ fn nonce(sender: NodeKey, sequence: u64) -> Nonce {
 /// What a refusal says. The reason of a node that was asked is believed even without the key: a
 /// node with another key cannot prove that it has one, and only a line in the log follows. That our
 /// id is taken ends the process, so that must be `authentic`.
-fn refusal(body: &[u8], authentic: bool) -> Option<Opened<'static>> {
+fn refusal(body: &[u8], authentic: bool) -> Option<Opened> {
     let mut reader = Reader::new(body);
     let nonce = reader.u64().ok()?;
     let reason = GossipRefusal::from_wire(reader.u8().ok()?)?;

@@ -9,11 +9,12 @@ use foca::PeriodicParams;
 
 use super::super::identity::{Boot, Identity, NodeKey};
 use super::super::keys::Keyring;
+use super::super::link::VERSION;
 use super::super::version::CLOCKS_DIFFER_MAX;
 use super::{GossipRefusal, Terms};
 
 /// Longest datagram of foca.
-pub(super) const GOSSIP_BYTES_MAX: usize = 1150;
+pub(super) const GOSSIP_BYTES_MAX: usize = 1130;
 
 /// Settings of failure detection.
 #[derive(Clone, Debug)]
@@ -36,6 +37,8 @@ pub struct MembershipSettings {
     /// A process that claims to have started further in the future than this is refused, and so is
     /// a flush. With a key, a datagram whose clock is further off is refused as a recording.
     pub clocks_differ_max: Duration,
+    /// The highest link version that this node speaks.
+    pub link_version: u16,
 }
 
 impl MembershipSettings {
@@ -50,6 +53,7 @@ impl MembershipSettings {
             listed: None,
             join: Vec::new(),
             clocks_differ_max: CLOCKS_DIFFER_MAX,
+            link_version: VERSION,
         }
     }
 }

@@ -4,6 +4,7 @@ use core::net::SocketAddr;
 
 use super::contacts::JoinProbe;
 use super::envelope::{self, Head, IdHolder, Kind, Opened};
+use super::event::GOSSIP_BYTES_MAX;
 use super::update_filter::Gossip;
 use super::{GossipRefusal, ID_IN_USE_TIMEOUT, Membership, MembershipEffect};
 use crate::identity::Identity;
@@ -121,6 +122,7 @@ impl Membership {
             return Ok(());
         }
         self.datagrams.contacts.proved(&source, head.cookie, now);
+        self.datagrams.contacts.note_trailer(source.gossip, head.trailer, now);
         if self.was_cut_off_from(source.key, source.boot) {
             // Declaring it dead to itself would make it renew its identity and others lose track of
             // it; check first whether it hears us.
@@ -132,7 +134,12 @@ impl Membership {
         if self.filter_updates(&mut gossip, now, &mut ask) {
             self.verify_own_id(now);
         }
-        let filtered = gossip.write();
+        let mut filtered = gossip.write();
+        // Version 17 also fills the trailer's room. Updates are sent repeatedly, so one can go.
+        if filtered.len() > GOSSIP_BYTES_MAX {
+            gossip.updates.pop();
+            filtered = gossip.write();
+        }
         self.with_foca(now, effects, |foca, runtime| foca.handle_data(&filtered, runtime));
         for identity in ask {
             self.send_join_probe(identity.gossip, false, true, now, effects);
@@ -209,6 +216,7 @@ impl Membership {
             return Ok(());
         }
         self.datagrams.contacts.proved(&host, head.cookie, now);
+        self.datagrams.contacts.note_trailer(host.gossip, head.trailer, now);
         self.id_in_use_since = None;
         if let Some(gossip) = self.datagrams.contacts.release(host.gossip) {
             self.send_gossip(host.gossip, gossip, now, effects);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::identity::{Boot, NodeKey};
-use super::super::roster::{Roster, RosterChange, RosterMember};
+use super::super::roster::{Roster, RosterChange};
 use super::ConsensusMessage;
 
 /// An input of the consensus.
@@ -20,15 +20,8 @@ pub enum ConsensusEvent {
     },
     /// This node requests a change.
     RequestChange(RosterChange),
-    /// This node is the first of a new cluster.
-    FoundCluster {
-        /// Its entry in the roster.
-        member: RosterMember,
-        /// A number no other founder uses.
-        random: u64,
-    },
-    /// This node founds a cluster anew, with this first roster.
-    Refound(Roster),
+    /// This node bootstraps a cluster with this first roster.
+    FoundCluster(Roster),
 }
 
 /// An effect of an event.

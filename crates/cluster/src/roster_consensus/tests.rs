@@ -57,7 +57,7 @@ impl World {
     fn with_members(seed: u64, ids: &[&str]) -> Self {
         let mut world = Self::new(seed);
         ids.iter().for_each(|id| world.start(id, 1));
-        let found = ConsensusEvent::FoundCluster { member: member(ids[0], 1), random: seed };
+        let found = ConsensusEvent::FoundCluster(Roster::initial(member(ids[0], 1), seed));
         world.handle(key(ids[0]), found);
         for id in &ids[1..] {
             world.request(ids[0], adding(id, 1));
@@ -260,7 +260,7 @@ fn nobody_decides_without_members_whom_the_others_do_not_miss() {
 fn of_two_histories_the_longer_stays_and_the_other_learns_it() {
     let mut world = World::with_members(5, &["a", "b", "c"]);
     world.start("x", 1);
-    world.handle(key("x"), ConsensusEvent::FoundCluster { member: member("x", 1), random: 99 });
+    world.handle(key("x"), ConsensusEvent::FoundCluster(Roster::initial(member("x", 1), 99)));
     let digest = world.roster("x").digest();
     world.handle(
         key("a"),

@@ -5,6 +5,7 @@ use glommio::LocalExecutorBuilder;
 use glommio::net::TcpListener;
 
 use super::*;
+use ringlane_cluster::handshake::VERSION;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::{ClientEndpoint, Peer};
@@ -20,6 +21,7 @@ fn party(id: &str, cluster: &str, key: Option<&[u8]>) -> Arc<Party> {
         hash_seed: 7,
         frame_bytes_max: 1 << 20,
         clients: ClientEndpoint::default(),
+        link_version: VERSION,
         terms: Terms::new(cluster, RingParameters::default(), Replication::default()),
         key: key.map(|key| AuthKey::from_file_contents(key).into()),
         listed: None,
