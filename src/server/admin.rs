@@ -257,7 +257,10 @@ impl Admin {
     /// Load balancers need no password for the status alone.
     fn health(&self, in_detail: bool) -> HttpResponse {
         let (status, body) = self.status();
-        let body = if in_detail { body } else { status.page() };
+        let mut body = if in_detail { body } else { status.page() };
+        if let sets @ 1.. = self.node.stored.sets().len() {
+            body["set_aside"] = sets.into();
+        }
         let status = match status {
             NodeStatus::Ok => HttpStatus::Ok,
             _ => HttpStatus::Unavailable,
@@ -299,7 +302,7 @@ impl Admin {
         Ok(show(&Snapshot {
             cluster: node.members().as_deref(),
             now: node.clock.now(),
-            process: &process_stats::read(node.clock.uptime()),
+            process: &process_stats::read_with_files(node),
             config: &node.settings(),
             knobs: &knobs,
             slow_log: &node.slow_log(),

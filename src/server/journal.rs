@@ -2,6 +2,7 @@
 //!
 //! While the disk fails, the writer tries the same bytes again and again, and cores refuse writes. A node of a cluster
 //! stops instead: the others answer for it, which they would not as long as it is alive.
+//! For the same reason, a cluster node that starts on a full disk waits for space before it joins.
 
 use std::io;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
@@ -15,6 +16,7 @@ use ringlane_config::Fsync;
 use ringlane_journal::{JournalDisk, JournalIntake, JournalRecovery, JournalWriter, SegmentOrigin};
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::random::random_seed;
+use ringlane_sys::snapshot_directory::{SnapshotDirectory, is_out_of_space};
 
 /// Longest wait of a record for its write, while the disk keeps up.
 const WRITE_EVERY: Duration = Duration::from_millis(20);
@@ -63,13 +65,18 @@ impl JournalKeeper {
         base_bytes: u64,
     ) -> Result<Arc<Self>, String> {
         let shared = node.journal.clone().expect("it has a directory");
-        let writer = JournalWriter::start(
+        let mut writer = JournalWriter::new(
             directory.share(shared.config.fsync != Fsync::Always),
             recovery,
             origin(node),
         );
+        if let Err(error) = writer.write()
+            && !is_out_of_space(&error)
+        {
+            return Err(directory.refusal(&error));
+        }
         let writing = Writing {
-            writer: writer.map_err(|error| directory.refusal(&error))?,
+            writer,
             intake: shared.intake.lock().expect(POISON).take().expect("it starts once"),
             synced_at: Instant::now(),
             grown_bytes: recovery.bytes(),
@@ -77,12 +84,66 @@ impl JournalKeeper {
         let (turnstile, writing) = (Mutex::new(()), Mutex::new(writing));
         let keeper = Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
         keeper.note_sizes(base_bytes);
+        if node.config.cluster.is_some() {
+            keeper.await_space();
+        }
+        // The cores learn of a full disk before they serve.
+        let _ = keeper.write(&mut keeper.writing(), false);
         let (thread, running) =
             (std::thread::Builder::new().name("journal".into()), keeper.clone());
         match thread.spawn(move || running.run()) {
             Ok(_) => Ok(keeper),
             Err(error) => Err(format!("cannot start the write-ahead log thread: {error}")),
         }
+    }
+
+    /// Waits until the first segment is created or the node stops.
+    fn await_space(&self) {
+        while !self.node.is_stopping() {
+            let Err(error) = self.writing().writer.write() else { return };
+            let why = self.sentence(&error);
+            if self.shared.counted().failure.replace(why.clone()).is_none() {
+                log::error!(kind = "log"; "{why}: the node joins its cluster when space is freed");
+            }
+            std::thread::sleep(RETRY_EVERY);
+        }
+    }
+
+    /// Deletes all snapshots and the log before `position`, which a flush of all items follows.
+    pub(super) fn discard_before(
+        &self,
+        position: u64,
+        snapshots: &SnapshotDirectory,
+    ) -> io::Result<()> {
+        let mut guard = self.writing();
+        let Writing { writer, intake, grown_bytes, .. } = &mut *guard;
+        if intake.position() > position {
+            // Space has returned, and the flush is logged as usual.
+            return Ok(());
+        }
+        while intake.position() < position {
+            writer.add(intake, position);
+            std::thread::sleep(SETTLE_EVERY);
+        }
+        if !writer.is_whole() {
+            return Err(io::Error::other("a transaction was executing"));
+        }
+        self.directory.begin_flush()?;
+        let disk = self.directory.share(self.shared.config.fsync != Fsync::Always);
+        writer.restart(disk, origin(&self.node));
+        *grown_bytes = 0;
+        self.directory.finish_flush(snapshots)?;
+        self.note_sizes(0);
+        log::warn!(kind = "log"; "a flush on a full disk deleted the snapshots and the log");
+        // If the disk is still full, the log stays in its failing state.
+        let _ = self.write(&mut guard, true);
+        Ok(())
+    }
+
+    /// Has the cores send or give up the replies that waited for a flush on a full disk.
+    pub(super) fn end_flush(&self) {
+        self.shared.full_disk.end_flush();
+        self.wake_cores();
     }
 
     /// Syncs all that the cores have handed over, and begins the segment of a snapshot.
@@ -233,6 +294,7 @@ impl JournalKeeper {
         if syncs {
             writing.synced_at = begun;
         }
+        self.shared.full_disk.set_full(outcome.as_ref().is_err_and(is_out_of_space));
         let failure = outcome.as_ref().err().map(|error| self.sentence(error));
         let mut counted = self.shared.counted();
         if is_needed && failure.is_none() {

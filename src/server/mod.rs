@@ -36,6 +36,7 @@ mod control_mesh;
 pub mod core_message;
 mod core_state;
 mod executor;
+mod full_disk;
 mod gathering;
 mod glommio_fd;
 mod held_sends;
@@ -67,6 +68,7 @@ mod shared_journal;
 mod shared_snapshots;
 pub mod signals;
 pub mod snapshots;
+mod stored_data;
 mod topology;
 mod transport;
 mod unix_socket;
@@ -245,6 +247,7 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
     drop(pid_file);
     kept.map_err(ServerError::Snapshot)?;
     memory.iter().filter(|_| saves).for_each(|memory| memory.note_saved(&node));
+    node.stored.refusal().cloned().map_or(Ok(()), Err).map_err(ServerError::Snapshot)?;
     log::info!(kind = "stop"; "stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
     match (node.superseded_by(), &node.config.cluster) {
         (Some(by), Some(cluster)) => {
@@ -327,6 +330,8 @@ fn start_cores(
             reason: error.to_string(),
         })?;
     }
+    node.stored.refusal().cloned().map_or(Ok(()), Err).map_err(ServerError::Memory)?;
+    node.stored.scan(&node.config);
     Ok(StartedCores { node, handles, lanes, keeper, hash_seed, memory })
 }
 
@@ -417,6 +422,9 @@ fn run_core(
         return;
     }
     memory.into_iter().for_each(|memory| memory.finish(&mut engine, &node, &mut prefaulter));
+    if node.stored.refusal().is_some() {
+        return;
+    }
     let ring = NetRingConfig {
         entries: NET_RING_ENTRIES,
         buffer_count: config.queues.receive_buffers,

@@ -18,6 +18,7 @@ use super::quota::Quotas;
 use super::recovered::Recovered;
 use super::shared_journal::SharedJournal;
 use super::shared_snapshots::SharedSnapshots;
+use super::stored_data::StoredData;
 use super::watchers::Watchers;
 use ringlane_cluster::identity::Boot;
 use ringlane_config::{Config, ListenerKind, LogLevel};
@@ -58,6 +59,8 @@ pub struct Node {
     pub(super) snapshots: Option<SharedSnapshots>,
     /// In a cluster, where the data comes from that it has loaded.
     pub(super) recovered: Recovered,
+    /// The stored data that it could not use.
+    pub(super) stored: StoredData,
     /// Its log of writes, if it has one.
     pub(super) journal: Option<Arc<SharedJournal>>,
     /// Its scripts and functions, if it runs any.
@@ -142,6 +145,7 @@ impl Node {
             verification_wanted: Condvar::new(),
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             recovered: Recovered::default(),
+            stored: StoredData::default(),
             scripts: super::scripts::of(&config, clock.unix_micros()),
             journal: config
                 .journal

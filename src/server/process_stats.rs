@@ -2,13 +2,27 @@
 
 use std::time::Duration;
 
+use super::node::Node;
 use ringlane_metrics::stats::{ProcessStats, Resident};
 use ringlane_sys::process;
 
 /// Reads the statistics of a process that has run for `uptime`.
 pub(super) fn read(uptime: Duration) -> ProcessStats {
     let (user, system) = process::cpu_times();
-    ProcessStats { pid: std::process::id(), uptime, user, system, resident: resident() }
+    ProcessStats {
+        pid: std::process::id(),
+        uptime,
+        user,
+        system,
+        resident: resident(),
+        set_aside_bytes: 0,
+    }
+}
+
+/// The same with the figures that may need the disk, which no core waits for.
+pub(super) fn read_with_files(node: &Node) -> ProcessStats {
+    let set_aside_bytes = node.stored.sets().iter().map(|set| set.bytes).sum();
+    ProcessStats { set_aside_bytes, ..read(node.clock.uptime()) }
 }
 
 /// The kernel answers from counters, without a look at the pages. `None` without `/proc` or a free descriptor.

@@ -62,6 +62,15 @@ impl Recovered {
         }
     }
 
+    /// Why [`Self::finish`] will drop the loaded records, if it will.
+    pub(super) fn rejection(&self, now: Instant) -> Option<&'static str> {
+        let state = self.state();
+        state.fault.or(match state.provenance.as_ref().or(state.lost.as_ref()) {
+            Some(provenance) => provenance.is_ahead_of(now).then_some("it is ahead of the clock"),
+            None => Some("the cluster that it belongs to is unknown"),
+        })
+    }
+
     /// Hands a core the provenance of what it has loaded. It drops that if it cannot be used.
     pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
         let mut state = self.state();

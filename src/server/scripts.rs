@@ -15,7 +15,7 @@ use ringlane_config::Config;
 use ringlane_scripts::{ScriptSettings, Scripts};
 
 /// It holds what FUNCTION DUMP answers.
-const LIBRARIES: &str = "libraries";
+pub(super) const LIBRARIES: &str = "libraries";
 
 /// The scripts of a node that runs any.
 pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {

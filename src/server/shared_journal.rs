@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, fence};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::thread::Thread;
 
+use super::full_disk::FullDisk;
 use ringlane_config::{Fsync, JournalConfig};
 use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 use ringlane_metrics::stats::persistence::JournalStatus;
@@ -48,6 +49,7 @@ pub(super) struct SharedJournal {
     pub(super) synced: AtomicU64,
     /// The last attempt to write has failed.
     pub(super) is_failing: AtomicBool,
+    pub(super) full_disk: FullDisk,
     is_full: AtomicBool,
     /// How often it has become so.
     delays: AtomicU64,
@@ -71,6 +73,7 @@ impl SharedJournal {
             taken: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             is_failing: AtomicBool::new(false),
+            full_disk: FullDisk::new(cores),
             is_full: AtomicBool::new(false),
             delays: AtomicU64::new(0),
             holders: AtomicU32::new(0),

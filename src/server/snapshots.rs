@@ -21,12 +21,15 @@ use super::warm::WarmMemory;
 use ringlane_config::{Config, SnapshotConfig};
 use ringlane_sys::log_directory::{JournalDirectory, has_log};
 use ringlane_sys::prefault;
-use ringlane_sys::snapshot_directory::SnapshotDirectory;
+use ringlane_sys::snapshot_directory::{DataLimits, SnapshotDirectory};
 
 mod core;
 mod loading;
 mod replaying;
+mod restoring;
+mod retention;
 mod saving;
+mod verdict;
 
 /// Snapshots that a tool writes: imported or merged ones.
 pub mod building {
@@ -40,6 +43,7 @@ pub mod directory {
 
 pub(super) use self::core::CoreSnapshots;
 use self::core::Order;
+use retention::Retention;
 use saving::Unsaved;
 
 /// How soon the keeper notices that the node stops.
@@ -49,6 +53,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub(super) struct Keeper {
     config: SnapshotConfig,
     directory: SnapshotDirectory,
+    retention: Retention,
+    /// The highest limits that this process has had.
+    limits: DataLimits,
     /// Of the hash that gives keys their cores; known from the start on.
     hash_seed: u64,
     /// To each core.
@@ -72,6 +79,9 @@ impl Keeper {
         let journal_directory = journal_directory.transpose()?;
         let Some(config) = &config.snapshots else { return Ok(Default::default()) };
         let directory = SnapshotDirectory::take(&config.directory)?;
+        if let Some(log) = &journal_directory {
+            log.finish_flush(&directory).map_err(|error| log.refusal(&error))?;
+        }
         if journal_directory.is_none() && has_log(&config.directory) {
             log::warn!(kind = "log";
                 "{} has a write-ahead log, which is not replayed without --log-dir: changes made \
@@ -83,8 +93,17 @@ impl Keeper {
         let (orders, cores): (_, Vec<_>) =
             (0..cores).map(|_| CoreSnapshots::new(serves.clone())).unzip();
         let (config, journal) = (config.clone(), None);
-        let keeper =
-            Self { config, directory, hash_seed: 0, orders, serving, journal_directory, journal };
+        let keeper = Self {
+            config,
+            directory,
+            retention: Retention::default(),
+            limits: DataLimits::default(),
+            hash_seed: 0,
+            orders,
+            serving,
+            journal_directory,
+            journal,
+        };
         Ok((Some(keeper), cores.into_iter()))
     }
 
@@ -108,16 +127,19 @@ impl Keeper {
     ) -> Result<Option<JoinHandle<Result<(), String>>>, String> {
         self.hash_seed = hash_seed;
         if memory.is_some_and(WarmMemory::is_inherited) {
+            // A snapshot with another seed was imported or copied here, and was never loaded.
+            let own = directory::generations(&self.config.directory)?.into_iter().rfind(|it| {
+                it.manifest().is_ok_and(|manifest| manifest.origin.hash_seed == hash_seed)
+            });
+            self.retention.trust_through(own.map_or(0, |snapshot| snapshot.number));
             self.continue_journal(&node)?;
         } else {
-            let loaded = self.load(&node)?;
-            if !node.is_stopping() {
-                self.replay(&node, loaded)?;
-            }
+            self.restore(&node)?;
         }
         if node.is_stopping() {
             return Ok(None);
         }
+        self.record_limits(&node);
         memory.into_iter().for_each(WarmMemory::seal);
         let (waiting, all_serve) = mpsc::channel();
         self.order_all(&node, || Order::Serve(waiting.clone()));
@@ -131,35 +153,49 @@ impl Keeper {
         thread.map(Some).map_err(|error| format!("cannot start the thread for snapshots: {error}"))
     }
 
-    fn keep(&self, node: &Node) -> Result<(), String> {
+    fn keep(&mut self, node: &Node) -> Result<(), String> {
         while self.await_occasion(node) {
             if let Err(sentence) = self.attempt(node, false) {
                 log::error!(kind = "snapshot"; "{sentence}");
             }
         }
         let _ = self.serving.recv();
+        self.discard_flushed(node);
         self.attempt(node, true)?;
         self.journal.as_ref().and_then(|journal| journal.fatal_failure()).map_or(Ok(()), Err)
     }
 
     /// Waits until a snapshot is due. False if the node stops.
-    fn await_occasion(&self, node: &Node) -> bool {
+    fn await_occasion(&mut self, node: &Node) -> bool {
         let (since, shared) = (Instant::now(), shared(node));
-        let mut state = shared.state();
         while !node.is_stopping() {
+            self.record_limits(node);
+            self.discard_flushed(node);
+            let state = shared.state();
             let changes: u64 = node.cores.iter().map(|core| core.changes.load(Relaxed)).sum();
             let unsaved = changes.saturating_sub(state.status.changes_saved);
             if state.is_wanted || self.config.schedule.is_due(since.elapsed(), unsaved) {
                 return true;
             }
-            state =
-                shared.wanted.wait_timeout(state, LOOK_EVERY).expect("a panic ends the process").0;
+            drop(shared.wanted.wait_timeout(state, LOOK_EVERY));
         }
         false
     }
 
+    /// Records limits that have risen, so that the next start can tell a lower limit from ordinary
+    /// eviction.
+    fn record_limits(&mut self, node: &Node) {
+        let limits = self.limits.max_each(verdict::limits(&node.settings()));
+        if std::mem::replace(&mut self.limits, limits) != limits
+            && let Err(error) = self.directory.record_limits(limits)
+        {
+            let directory = self.config.directory.display();
+            log::warn!(kind = "snapshot"; "cannot record the limits in {directory}: {error}");
+        }
+    }
+
     /// Takes a snapshot, and tells those who wait for it. One that gives way to the last one is no failure.
-    fn attempt(&self, node: &Node, is_final: bool) -> Result<(), String> {
+    fn attempt(&mut self, node: &Node, is_final: bool) -> Result<(), String> {
         let mut state = shared(node).state();
         (state.is_wanted, state.begun) = (false, state.begun + 1);
         state.status.saving_since = Some(node.clock.now());
@@ -200,4 +236,9 @@ impl Keeper {
 
 fn shared(node: &Node) -> &SharedSnapshots {
     node.snapshots.as_ref().expect("it has a keeper")
+}
+
+/// The position in the log of a flush that waits for a full disk to be cleared.
+fn pending_flush(node: &Node) -> Option<u64> {
+    node.journal.as_ref()?.full_disk.pending_flush()
 }

@@ -2,7 +2,7 @@
 //!
 //! Before the cores start, the file that the last process has left is judged by its header
 //! ([`MemoryHeader::judge`]): its items stay where they are, are stored anew in another file (`reinserting`), or are
-//! dropped. Then each core looks at its own part (`core`); what makes a part usable is the shard's business. `holder`
+//! `unusable`. Then each core looks at its own part (`core`); what makes a part usable is the shard's business. `holder`
 //! knows who keeps the file, `marks` whether it is stale.
 //!
 //! Refused: a file for each core, of which some could be older than others.
@@ -10,7 +10,6 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Barrier, Mutex};
 use std::time::{Duration, Instant};
@@ -33,11 +32,12 @@ mod core;
 mod holder;
 mod marks;
 mod reinserting;
+mod unusable;
 
-use self::core::State;
 pub(super) use self::core::{CoreMemory, WarmMemory};
+use self::core::{State, Trial};
 use holder::Holder;
-use reinserting::Reinsertion;
+use reinserting::{ReadOutcome, Reinsertion};
 
 /// A start waits for a clock that is no more than this behind that of the last process.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(1);
@@ -82,20 +82,10 @@ pub(super) fn begin(
         return Ok(Beginning { hash_seed, hash_secret, memory: None, cores: IntoIter::default() });
     };
     let (begun, holder) = (Instant::now(), Holder::take(&warm.place)?);
-    let (fresh, name) =
-        (MemoryHeader { terms: terms(config), mark, hash_seed, secret }, holder.name());
-    let unusable = |error: io::Error| {
-        format!("cannot use {name} ({error}): make room there for --memory, or remove it")
-    };
-    let old = holder.open().map_err(unusable)?;
-    let free_bytes = check_room(config, &holder, old.as_ref().map(|it| &it.0))?;
-    let judged = old.map(|file| judge(file, config, warm, &fresh.terms)).and_then(|judged| {
-        judged
-            .inspect_err(
-                |why| log::warn!(kind = "memory"; "{name} {why}: skipping the warm restart"),
-            )
-            .ok()
-    });
+    let fresh = MemoryHeader { terms: terms(config), mark, hash_seed, secret };
+    let old = holder.open().map_err(|error| failure(&holder, &error))?;
+    check_room(config, &holder, old.as_ref().map(|it| &it.0))?;
+    let judged = old.map_or(Ok(None), |file| adopt(file, config, warm, &holder, &fresh.terms))?;
     let (mut notes, seen) =
         judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
     let is_saved =
@@ -104,7 +94,7 @@ pub(super) fn begin(
     let provenance = judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.provenance());
     // In a cluster a part has to say that it is one, or it would pass for all that the node has acknowledged.
     let needs_all = is_elsewhere || config.cluster.is_some() && provenance.is_none();
-    let is_any_read = Arc::default();
+    let (read, mut trial) = (Arc::default(), None);
     let (mapped, used, batches) = match judged {
         Some((mut old, MemoryUse::InPlace)) => {
             old.header.mark.run += 1;
@@ -113,15 +103,17 @@ pub(super) fn begin(
             (old, Some(MemoryUse::InPlace), Vec::new())
         }
         Some((old, MemoryUse::Reinserted)) => {
-            let (new, batches) = reinsert(config, &holder, old, fresh, free_bytes, &is_any_read)
-                .map_err(unusable)?;
+            let (new, batches);
+            (new, batches, trial) = reinsert(config, &holder, old, fresh, &read)?;
             notes = DatabaseNotes { flush_due: notes.flush_due, ..DatabaseNotes::default() };
             (new, Some(MemoryUse::Reinserted), batches)
         }
-        None => (create(&holder, fresh).map_err(unusable)?, None, Vec::new()),
+        None => (replace(&holder, fresh)?, None, Vec::new()),
     };
     let Mapped { header, header_room, cores, .. } = mapped;
-    marks::write(config, header.mark, false);
+    if trial.is_none() {
+        marks::write(config, header.mark, false);
+    }
     let state =
         Mutex::new(State { header: header.encode(), header_room, tally: Default::default() });
     let all_cores = Barrier::new(cores.len());
@@ -133,7 +125,9 @@ pub(super) fn begin(
         seen,
         needs_all,
         provenance,
-        is_any_read,
+        is_only_copy: !is_elsewhere,
+        read,
+        trial,
         begun,
         all_cores,
         state,
@@ -208,10 +202,9 @@ fn terms(config: &Config) -> MemoryTerms {
     }
 }
 
-/// Refuses a file system that is too small: a page that cannot be had would end the process with SIGBUS. Returns the
-/// bytes that are free beside the old file.
-fn check_room(config: &Config, holder: &Holder, old: Option<&File>) -> Result<u64, String> {
-    let Some(free) = holder.free_bytes() else { return Ok(u64::MAX) };
+/// Refuses a file system that is too small: a page that cannot be had would end the process with SIGBUS.
+fn check_room(config: &Config, holder: &Holder, old: Option<&File>) -> Result<(), String> {
+    let Some(free) = holder.free_bytes() else { return Ok(()) };
     let held = old.and_then(|file| file.metadata().ok()).map_or(0, |facts| facts.blocks() * 512);
     let needed = needed_bytes(config);
     if free + held < needed {
@@ -223,26 +216,60 @@ fn check_room(config: &Config, holder: &Holder, old: Option<&File>) -> Result<u6
             (free + held) >> 20
         ));
     }
-    Ok(free)
+    Ok(())
 }
 
 fn needed_bytes(config: &Config) -> u64 {
     terms(config).file_bytes().expect("the memory was checked")
 }
 
-/// Maps the file of the last process, and decides what becomes of it. One that is refused is emptied.
-fn judge(
+fn failure(holder: &Holder, error: &io::Error) -> String {
+    format!("cannot use {} ({error}): make room there for --memory, or remove it", holder.name())
+}
+
+/// Maps the file of the last process, and decides how it is used. `None` if it has been emptied or
+/// set aside.
+///
+/// # Errors
+/// A sentence that says why the node does not start.
+fn adopt(
     file: mapping::MemoryFile,
     config: &Config,
     warm: &WarmConfig,
+    holder: &Holder,
     terms: &MemoryTerms,
-) -> Result<(Mapped, MemoryUse), MemoryRefusal> {
-    let (file, bytes) = file.map().map_err(|_| MemoryRefusal::Unfinished)?;
+) -> Result<Option<(Mapped, MemoryUse)>, String> {
+    if file.0.metadata().is_ok_and(|it| it.len() == 0) {
+        return Ok(None);
+    }
+    let (file, bytes) = file.map().map_err(|error| failure(holder, &error))?;
     let divided = MemoryHeader::decode(bytes, MEMORY_FORMAT).and_then(|header| {
         Ok((mapping::divide(bytes, &header.terms).ok_or(MemoryRefusal::Damaged)?, header))
     });
-    let ((header_room, cores), header) = divided.inspect_err(|_| mapping::empty(&file))?;
-    let mut old = Mapped { file, header, header_room, cores };
+    let is_on_disk = unusable::is_on_disk(config, divided.as_ref().ok().map(|it| it.1.mark));
+    let (file, refusal) = match divided {
+        Ok(((header_room, cores), header)) => {
+            let mut old = Mapped { file, header, header_room, cores };
+            let prefers_disk =
+                is_on_disk && unusable::may_not_fit(config, &old.header.terms, terms);
+            match judge(&mut old, config, warm, terms) {
+                Ok(MemoryUse::Reinserted) if prefers_disk => (old.file, MemoryRefusal::OtherTerms),
+                Ok(used) => return Ok(Some((old, used))),
+                Err(refusal) => (old.file, refusal),
+            }
+        }
+        Err(refusal) => (file, refusal),
+    };
+    let remedy = unusable::remedy(config, &refusal).filter(|_| !is_on_disk);
+    unusable::give_up(config, holder, &file, &refusal.to_string(), remedy).map(|()| None)
+}
+
+fn judge(
+    old: &mut Mapped,
+    config: &Config,
+    warm: &WarmConfig,
+    terms: &MemoryTerms,
+) -> Result<MemoryUse, MemoryRefusal> {
     // The first core is the last at which databases change places.
     let places = old.cores[0].notes().places;
     old.cores.iter_mut().filter(|it| it.notes().places != places).for_each(LastingMemory::condemn);
@@ -259,8 +286,7 @@ fn judge(
         is_level_with_log: old.cores.iter().all(LastingMemory::was_closed)
             && marks::is_all_saved_by(config, old.header.mark),
     };
-    let used = old.header.judge(terms, &given).inspect_err(|_| mapping::empty(&old.file))?;
-    Ok((old, used))
+    old.header.judge(terms, &given)
 }
 
 fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
@@ -270,34 +296,57 @@ fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
     Ok(Mapped { file, header, header_room, cores })
 }
 
+/// Creates an empty memory in the place of the old one.
+fn replace(holder: &Holder, header: MemoryHeader) -> Result<Mapped, String> {
+    let new = create(holder, header).and_then(|new| holder.publish(&new.file).map(|()| new));
+    new.map_err(|error| failure(holder, &error))
+}
+
+/// For each core, the records that are converted from an old memory.
+type Batches = Vec<Receiver<Vec<u8>>>;
+
 /// Creates a new memory, and has the items of the old one sent to its cores if there is room for both.
 fn reinsert(
     config: &Config,
     holder: &Holder,
     old: Mapped,
     fresh: MemoryHeader,
-    free_bytes: u64,
-    is_any_read: &Arc<AtomicBool>,
-) -> io::Result<(Mapped, Vec<Receiver<Vec<u8>>>)> {
-    let twice = old.cores.iter().map(LastingMemory::chained_bytes).max().unwrap_or(0);
-    let has_room = free_bytes >= needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
+    outcome: &Arc<ReadOutcome>,
+) -> Result<(Mapped, Batches, Option<Trial>), String> {
+    let failed = |error| failure(holder, &error);
+    let is_trial = unusable::may_not_fit(config, &old.header.terms, &fresh.terms);
+    let twice = match is_trial {
+        true => old.file.metadata().map_err(failed)?.blocks() * 512,
+        false => old.cores.iter().map(LastingMemory::chained_bytes).max().unwrap_or(0),
+    };
+    let needed = needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
+    let has_room = holder.free_bytes().is_none_or(|free| free >= needed);
     // On hugetlbfs it takes all of its pages at once.
     let Some(Ok(new)) = has_room.then(|| create(holder, fresh.clone())) else {
-        log::warn!(kind = "memory"; "{} has a different layout, and there is no room to convert its items", holder.name());
-        mapping::empty(&old.file);
-        return Ok((create(holder, fresh)?, Vec::new()));
+        let problem = "has a different layout, and there is no room to convert its items";
+        let remedy = (!unusable::is_on_disk(config, Some(old.header.mark)))
+            .then_some("restore the previous settings, enlarge the file system");
+        unusable::give_up(config, holder, &old.file, problem, remedy)?;
+        return Ok((replace(holder, fresh)?, Vec::new(), None));
+    };
+    let now = Clock::start().now().max(old.seen());
+    let (consumed, trial) = if is_trial {
+        (None, Some(Trial { old: old.file, new: new.file.try_clone().map_err(failed)? }))
+    } else {
+        holder.publish(&new.file).map_err(failed)?;
+        (Some(old.file), None)
     };
     let reinsertion = Reinsertion {
         places: old.cores[0].notes().places,
         databases: fresh.terms.databases,
         pinned: config.pinned_databases,
         hash_seed: fresh.hash_seed,
-        now: Clock::start().now().max(old.seen()),
-        is_any_read: is_any_read.clone(),
-        file: old.file,
+        now,
+        outcome: outcome.clone(),
+        consumed,
         cores: old.cores,
     };
-    Ok((new, reinsertion.start(fresh.terms.cores)?))
+    Ok((new, reinsertion.start(fresh.terms.cores).map_err(failed)?, trial))
 }
 
 fn log_loss(core: usize, loss: MemoryLoss) {

@@ -50,6 +50,13 @@ impl Disks {
         file.and_then(|it| it.write_all_at(&[0], LEDGER_AT)).expect("it is ours");
     }
 
+    /// A standalone server on the files that the node `id` has set aside.
+    fn open_set_aside(&self, id: &str) -> Server {
+        let set = self.0.join(id).join("set-aside/0000000001");
+        let flags = ["-m", "64", "-t", "1", "--log-dir", set.to_str().expect("it is text")];
+        Server::start_by(&[], &flags, std::process::Stdio::null())
+    }
+
     /// A cluster of such nodes that know of each other, which holds all keys.
     pub fn cluster(&self, count: usize, flags: &[&str]) -> Cluster {
         let all: Vec<_> = (0..count).map(|_| loopback()).collect();
@@ -159,6 +166,39 @@ fn data_from_before_lost_tombstones_is_dropped() {
     cluster.nodes[2].start();
     wait_until_said(&cluster.nodes[2], "lack tombstones for some later deletions");
     expect_changed(&cluster);
+    assert_eq!(disks.open_set_aside("n2").connect().fetch("key:0").unwrap(), b"old");
+}
+
+/// Stops the last node, and restarts it when the others have lost tombstones that it lacks.
+fn outlive_last_node(cluster: &mut Cluster) {
+    wait_for("its copy", || {
+        let mut client = cluster.nodes[2].client();
+        client.ask("consistency all");
+        client.ask("set key:0 0 0 3\r\nold") == "STORED"
+    });
+    stop(cluster, 2);
+    change(&cluster.nodes[0]);
+    churn(&mut cluster.nodes[0].client(), 6000);
+    cluster.nodes[2].start();
+}
+
+#[test]
+fn a_rejected_log_is_set_aside_without_the_record_that_clears_it() {
+    let disks = Disks::new("rejected-log");
+    let mut cluster = disks.cluster(3, &strict(&["--log-dir", "--tombstone-memory", "256KiB"]));
+    outlive_last_node(&mut cluster);
+    expect_changed(&cluster);
+    assert_eq!(disks.open_set_aside("n2").connect().fetch("key:0").unwrap(), b"old");
+}
+
+#[test]
+fn rejected_memory_stops_a_node_that_does_not_evict() {
+    let memory = Disks::in_memory("rejected");
+    let flags = strict(&["--memory-dir", "--eviction", "none", "--tombstone-memory", "256KiB"]);
+    let mut cluster = memory.cluster(3, &flags);
+    outlive_last_node(&mut cluster);
+    wait_for("its exit", || cluster.nodes[2].exit_code() == Some(1));
+    wait_until_said(&cluster.nodes[2], "remove that memory to join without data");
 }
 
 #[test]
@@ -388,6 +428,7 @@ fn what_a_standalone_process_has_logged_does_not_enter_the_cluster() {
     cluster.nodes[2].start();
     wait_until_said(&cluster.nodes[2], "it was not saved by a member of a cluster");
     expect_changed(&cluster);
+    assert_eq!(disks.open_set_aside("n2").connect().fetch("key:0").unwrap(), b"own");
 }
 
 #[test]

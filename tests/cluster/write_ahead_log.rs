@@ -123,3 +123,15 @@ fn a_replica_acknowledges_only_what_is_synced_and_stops_when_its_disk_fails() {
     wait_for("the reason", || cluster.nodes[2].log().contains("could not be written"));
     wait_for("the others", || try_set(&cluster.nodes[0]) == "STORED");
 }
+
+#[test]
+fn a_replica_that_starts_on_a_full_disk_joins_when_space_returns() {
+    let (mut cluster, disks) = cluster("full", "always");
+    cluster.nodes[2].kill();
+    disks[2].steer("full", true);
+    cluster.nodes[2].start();
+    wait_for("the reason", || cluster.nodes[2].log().contains("when space is freed"));
+    disks[2].steer("full", false);
+    cluster.wait_ready();
+    expect(&cluster.nodes[2], 0..KEYS, Some("old"));
+}

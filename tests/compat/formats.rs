@@ -163,6 +163,9 @@ fn dump(name: &str, payload: &[u8], listings: &mut Listings) {
     listing.insert(format!("{name} => {}", without_times(content)));
 }
 
+/// Version 1 of the file `limits`, for the flags of [`current_listings`].
+const LIMITS_1: &[u8] = b"RLLIMITS-1              4194304    1048576  16\n";
+
 fn list_files(directory: &Path, listings: &mut Listings) {
     for path in files(directory) {
         let bytes = fs::read(&path).unwrap();
@@ -172,6 +175,7 @@ fn list_files(directory: &Path, listings: &mut Listings) {
             "libraries" => dump("libraries", &bytes, listings),
             _ if bytes.starts_with(b"RLMEMORY") => memory(&bytes, listings),
             _ if bytes.starts_with(b"RLJOURNL") => log(&bytes, listings),
+            "limits" => assert_eq!(bytes, LIMITS_1, "a new layout needs a new version"),
             "lock" | "log-lock" | "seed" => {}
             other => panic!("{other} is a new kind of file: give it a version and a fixture"),
         }

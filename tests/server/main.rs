@@ -32,6 +32,7 @@ mod redis_protocol;
 mod scripting;
 mod seccomp;
 mod snapshots;
+mod stored_data;
 mod stream_persistence;
 mod tls;
 mod warm_restart;

@@ -187,7 +187,8 @@ fn of_a_faulty_snapshot_nothing_is_served_and_the_one_before_is_loaded() {
         let (before, sentence) =
             (fs::read(path).expect("it was saved"), format!("{} {fault}", text(path)));
         fs::write(path, bytes).expect("it is ours");
-        let server = start(&directory, &[]);
+        let flag = fault.contains("format").then_some("--allow-partial-load");
+        let server = start(&directory, flag.as_slice());
         converse(&server, &[("GET which", "older"), ("DBSIZE", ":1")]);
         let log = || fs::read_to_string(directory.join("log")).expect("its log");
         server.wait_for(&sentence, |_| log().contains(&sentence));
@@ -284,7 +285,7 @@ fn a_smaller_memory_gets_what_was_used_last() {
     fill(&server, 3000..3100, 8000);
     stop(server);
     assert!(refusal(&directory, &["-m", "12", "--snapshot-strict"]).contains("exceed --memory"));
-    let server = start(&directory, &["-m", "12", "--eviction", "none"]);
+    let server = start(&directory, &["-m", "12", "--eviction", "none", "--allow-partial-load"]);
     assert!((1000..1600).contains(&server.stat("curr_items")), "{}", server.stat("curr_items"));
     let mut client = server.connect();
     assert!(

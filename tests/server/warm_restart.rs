@@ -11,6 +11,7 @@ use ringlane_harness::{Server, binary, free_port, require, strace};
 
 use crate::lifecycle::scratch;
 use crate::snapshots::{converse, fill, redis, run, several_cores, stop, text, value};
+use crate::stored_data::{self, ALL_ITEMS, LOWER_LIMITS, first_set, store_items};
 
 mod crashes;
 
@@ -169,14 +170,40 @@ fn memory_that_is_stale_old_or_of_another_format_gives_way_to_the_snapshot() {
     gives_way(&["--memory-max-age", "1s"], "more than --memory-max-age");
     let file = || fs::File::options().write(true).open(home.memory.join("memory")).unwrap();
     file().write_all_at(&[99], 8).unwrap();
-    gives_way(&[], "has format 99");
+    gives_way(&["--allow-partial-load"], "has format 99");
     file().set_len(3 << 20).unwrap();
-    gives_way(&[], "is damaged");
+    gives_way(&["--allow-partial-load"], "is damaged");
     // The first word of each ledger. A core has 2 MiB for that, and its items follow.
     let cores: u64 = several_cores().parse().unwrap();
     let stride = (file().metadata().unwrap().len() - (2 << 20)) / cores;
     (0..cores).for_each(|core| file().write_all_at(&[0], (2 << 20) + core * stride).unwrap());
     gives_way(&[], "in the middle of a write");
+}
+
+#[test]
+fn the_only_copy_survives_starts_that_cannot_use_it() {
+    let home = Home::new("only-copy");
+    let here = ["--memory-dir", text(&home.memory)];
+    let server = stored_data::start(&[&here]);
+    store_items(&server);
+    stop(server);
+    let refusal = |flags: &[&str], words| {
+        let said = stored_data::refusal(&[&here, flags]);
+        assert!(said.contains(words), "{said}");
+    };
+    LOWER_LIMITS.iter().for_each(|limit| refusal(limit, "items that exceed --memory"));
+    refusal(&["--log-dir", text(&home.other)], "once with --snapshot-dir");
+    refusal(&["--eviction", "none", "--memory-max-age", "1ms"], "raise that limit");
+    let file = fs::File::options().read(true).write(true).open(home.memory.join("memory")).unwrap();
+    for (offset, words) in [(8, "has format 99"), (0, "is damaged")] {
+        let mut original = [0];
+        file.read_exact_at(&mut original, offset).unwrap();
+        file.write_all_at(&[99], offset).unwrap();
+        refusal(&[], words);
+        file.write_all_at(&original, offset).unwrap();
+    }
+    stop(stored_data::start(&[&here, &LOWER_LIMITS[0], &["--allow-partial-load"]]));
+    converse(&stored_data::start(&[&["--memory-dir", text(&first_set(&home.memory))]]), ALL_ITEMS);
 }
 
 #[test]

@@ -13,7 +13,9 @@ use ringlane_harness::{Client, Server, free_port, http, resp};
 
 use crate::lifecycle::scratch;
 use crate::snapshots::{converse, fill, redis, run, several_cores, stop, text, value};
+use crate::stored_data::refusal;
 
+mod full_disk;
 mod transactions;
 
 /// A node's disk, and what it has said.
@@ -404,7 +406,7 @@ fn assert_refusals(server: &Server, web: u16) {
         "MSET a 1 b 2",
         "DEL kept a",
         "RENAME kept a",
-        "FLUSHALL",
+        "FLUSHDB",
         "SWAPDB 0 1",
         "BLPOP queue 1",
         &many,
@@ -443,6 +445,8 @@ fn a_full_or_failing_disk_refuses_writes_until_it_is_mended() {
             fsync,
             &["--admin", &format!("127.0.0.1:{admin}"), "--http-port", &web.to_string()],
         );
+        // On a full disk, a flush that leaves no items would be executed.
+        converse(&server, &[("SELECT 1", "+OK"), ("SET other 1", "+OK")]);
         converse(&server, &[("RPUSH queue a", ":1"), ("SET kept old", "+OK")]);
         scene.0.steer(fault, true);
         let mut client = server.connect();
@@ -460,6 +464,9 @@ fn a_full_or_failing_disk_refuses_writes_until_it_is_mended() {
         // All cores answer this, so all have noticed.
         assert_eq!(info(&server, "aof_last_write_status"), "err");
         assert_refusals(&server, web);
+        assert!(
+            fault == "full" || redis(&mut server.connect(), "FLUSHALL").starts_with("-MISCONF")
+        );
         let metrics = http::ask(&mut connect(admin), "GET /metrics", "", b"").body;
         assert!(String::from_utf8_lossy(&metrics).contains("\nringlane_log_failing 1\n"));
         assert!(redis(&mut server.connect(), "SAVE").contains("cannot be written"));
@@ -515,7 +522,8 @@ fn the_log_makes_up_for_a_faulty_snapshot_and_nothing_older_than_a_hole_is_serve
     ];
     let (code, said) = run(&strict);
     assert!(code == Some(1) && said.contains("is damaged at byte 61 of segment 2"), "{said}");
-    let server = scene.start("always", &[]);
+    assert!(refusal(&[&["--log-dir", text(&data)]]).contains("of segment 2: restore a backup"));
+    let server = scene.start("always", &["--allow-partial-load"]);
     converse(&server, &[("EXISTS a b", ":0"), ("GET c", "1")]);
     server.wait_for("the warning", |_| scene.said().contains("is damaged at byte 61 of segment 2"));
     let (code, said) = run(&strict);
@@ -531,7 +539,7 @@ fn a_key_that_was_left_out_and_deleted_does_not_come_back() {
     let server = scene.start("always", &[]);
     fill(&server, 0..1, 100_000);
     scene.cut_power(server);
-    let server = scene.start("always", &["--max-item-size", "10KiB"]);
+    let server = scene.start("always", &["--max-item-size", "10KiB", "--allow-partial-load"]);
     converse(&server, &[("DEL key0", ":0")]);
     scene.cut_power(server);
     converse(&scene.start("always", &[]), &[("EXISTS key0", ":0")]);
@@ -559,7 +567,7 @@ fn databases_beyond_a_lowered_limit_are_not_replayed() {
     let kept = [("SELECT 9", "+OK"), ("SET kept 1", "+OK"), ("SWAPDB 9 1", "+OK")];
     converse(&server, &[&kept[..], &[("SET surplus 1", "+OK")]].concat());
     scene.cut_power(server);
-    let server = scene.start("always", &["--databases", "2"]);
+    let server = scene.start("always", &["--databases", "2", "--allow-partial-load"]);
     assert!(scene.said().contains("; 1 did not fit"), "{}", scene.said());
     converse(&server, &[("SELECT 1", "+OK"), ("GET kept", "1")]);
     scene.cut_power(server);

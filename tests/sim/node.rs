@@ -411,6 +411,7 @@ impl Node {
                     }
                 }
                 governor::GovernorEffect::Superseded { .. } => self.running = false,
+                governor::GovernorEffect::DataRejected(_) => {}
                 governor::GovernorEffect::HandedOver => self.handed_over = true,
                 governor::GovernorEffect::Log(line) => wants.log.push(line.text),
             }

@@ -165,6 +165,7 @@ mod tests {
             snapshot-compression = "lz4"
             snapshot-max-age = "1h"
             snapshot-strict = true
+            allow-partial-load = true
             log-dir = "/var/lib/ringlane"
             fsync = "always"
             log-rewrite-size = "1GiB"

@@ -200,6 +200,8 @@ pub struct Config {
     pub journal: Option<JournalConfig>,
     /// Memory that outlives the process.
     pub warm: Option<WarmConfig>,
+    /// Stored data that cannot be loaded whole is set aside instead of preventing the start.
+    pub allows_partial_load: bool,
     /// Bounds of every queue and buffer.
     pub queues: Queues,
     /// Cluster settings. `None` for a standalone node.
@@ -366,6 +368,7 @@ impl Default for Config {
             snapshots: None,
             journal: None,
             warm: None,
+            allows_partial_load: false,
             queues: Queues::default(),
             cluster: None,
         }

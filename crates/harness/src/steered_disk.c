@@ -1,6 +1,7 @@
 // A disk for the log of writes that a test can steer, by files in the directory $STEERED_DISK:
 //
 //   full     writes fail with ENOSPC
+//   crowded  the same, until the first snapshot is deleted
 //   failing  syncs fail with EIO
 //   slow     syncs wait until it is gone, and create `waiting`
 //
@@ -39,7 +40,7 @@ static int is(const char *name) {
 
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t offset) {
     char path[4096];
-    if (segment(fd, path) && is("full")) {
+    if (segment(fd, path) && (is("full") || (is("crowded") && is("data/snapshot-0000000001/manifest")))) {
         syscall(SYS_pwrite64, fd, bytes, count / 2, offset);
         errno = ENOSPC;
         return -1;

@@ -35,6 +35,7 @@ pub use queue::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 pub use record::{Amendment, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState};
 pub use recovery::{JournalBase, JournalRecovery};
 pub use replay::JournalReplay;
+pub use segment::OPENING_BYTES;
 pub use writer::{JournalWriter, SegmentOrigin};
 
 /// The version of the format that is written, and the only one that is read.

@@ -9,7 +9,7 @@ use std::io;
 use ringlane_types::time::Instant;
 
 use crate::segment::{Batches, OPENING_BYTES, Opening};
-use crate::{JournalDisk, JournalFault, JournalRecords};
+use crate::{JournalDisk, JournalFault, JournalRecord, JournalRecords};
 
 /// The snapshot that was loaded.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +81,26 @@ impl JournalRecovery {
     /// The plan of a node that has all its items already, from a process that has synced its journal to the end.
     pub fn without_replay(disk: &impl JournalDisk) -> io::Result<Self> {
         Ok(Self { last: openings(disk)?.last().map(|(number, _)| *number), ..Self::default() })
+    }
+
+    /// Whether the plan skips changes that the snapshot may lack, because its writer, which
+    /// started at `boot`, ran without the log.
+    pub fn skips_changes(&self, disk: &impl JournalDisk, boot: Instant) -> io::Result<bool> {
+        let Some(last) = self.last.filter(|_| self.unmarked_snapshot != 0) else {
+            return Ok(false);
+        };
+        let Ok(opening) = Opening::read(&mut disk.open(last)?, last)? else { return Ok(true) };
+        if opening.created >= boot {
+            return Ok(false);
+        }
+        let mut batches = Batches::new(disk.open(last)?, opening)?;
+        while let Some((records, _)) = batches.next_batch()? {
+            if JournalRecords::new(records).any(|it| matches!(it, Ok(JournalRecord::Key(..)))) {
+                return Ok(true);
+            }
+        }
+        // After a graceful stop, the last segment is that of the final snapshot.
+        Ok(opening.snapshot == 0)
     }
 
     /// Bytes that are to be replayed.

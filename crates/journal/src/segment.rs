@@ -19,7 +19,8 @@ use crate::{FORMAT_VERSION, JournalFault};
 
 const MAGIC: &[u8; 8] = b"RLJOURNL";
 const BATCH_MAGIC: &[u8; 4] = b"RLJB";
-pub(crate) const OPENING_BYTES: u64 = 61;
+/// The length of a segment without records.
+pub const OPENING_BYTES: u64 = 61;
 pub(crate) const HEAD_BYTES: usize = 40;
 /// Bytes that are searched for a batch at a time.
 const SEARCHED_BYTES: u64 = 1 << 20;

@@ -30,6 +30,8 @@ pub struct SegmentOrigin {
 pub struct JournalWriter<D> {
     disk: D,
     opening: Opening,
+    /// Whether the segment exists on the disk.
+    is_created: bool,
     /// The last batches, and how many of their bytes are written.
     kept: Vec<u8>,
     written: usize,
@@ -47,16 +49,15 @@ pub struct JournalWriter<D> {
 }
 
 impl<D: JournalDisk> JournalWriter<D> {
-    /// Begins the first segment of a process, behind those that `recovery` has found.
-    pub fn start(
-        mut disk: D,
-        recovery: &JournalRecovery,
-        origin: SegmentOrigin,
-    ) -> io::Result<Self> {
-        if let Some(last) = recovery.last {
-            // After a kill some of what was replayed is only in the kernel's cache.
-            disk.sync(last)?;
-        }
+    /// Like [`Self::new`], but creates the segment at once.
+    pub fn start(disk: D, recovery: &JournalRecovery, origin: SegmentOrigin) -> io::Result<Self> {
+        let mut writer = Self::new(disk, recovery, origin);
+        writer.write().map(|()| writer)
+    }
+
+    /// A writer for the first segment of a process, behind those that `recovery` has found. The
+    /// first successful write creates the segment.
+    pub fn new(disk: D, recovery: &JournalRecovery, origin: SegmentOrigin) -> Self {
         let opening = Opening {
             number: recovery.last.map_or(1, |last| last.saturating_add(1)),
             salt: origin.salt,
@@ -65,10 +66,10 @@ impl<D: JournalDisk> JournalWriter<D> {
             previous_bytes: recovery.last_bytes,
             is_start: true,
         };
-        create(&mut disk, &opening)?;
-        Ok(Self {
+        Self {
             disk,
             opening,
+            is_created: false,
             kept: Vec::new(),
             written: 0,
             kept_from: OPENING_BYTES,
@@ -78,7 +79,17 @@ impl<D: JournalDisk> JournalWriter<D> {
             synced: 0,
             open: 0,
             layout: None,
-        })
+        }
+    }
+
+    /// Drops all that was added and starts a new log on `disk`, whose segments a flush has made
+    /// obsolete. They must be deleted before the next write.
+    pub fn restart(&mut self, disk: D, origin: SegmentOrigin) {
+        assert!(self.is_whole(), "the new log must not begin within a transaction");
+        let Self { whole, synced, layout, .. } = *self;
+        *self =
+            Self { whole, synced, layout, ..Self::new(disk, &JournalRecovery::default(), origin) };
+        self.repeat_layout();
     }
 
     /// Adds the turns that have arrived and begin before the position `end`. Returns by how many bytes the segment
@@ -131,6 +142,14 @@ impl<D: JournalDisk> JournalWriter<D> {
 
     /// Writes what was added. After an error it can be tried again.
     pub fn write(&mut self) -> io::Result<()> {
+        if !self.is_created {
+            if self.opening.number > 1 {
+                // After a kill some of what was replayed is only in the kernel's cache.
+                self.disk.sync(self.opening.number - 1)?;
+            }
+            create(&mut self.disk, &self.opening)?;
+            self.is_created = true;
+        }
         if self.written < self.kept.len() {
             let offset = self.kept_from + self.written as u64;
             self.disk.write(self.opening.number, offset, &self.kept[self.written..])?;
@@ -182,14 +201,18 @@ impl<D: JournalDisk> JournalWriter<D> {
         create(&mut self.disk, &opening)?;
         self.opening = opening;
         [self.kept_from, self.whole_bytes, self.synced_bytes] = [OPENING_BYTES; 3];
-        // The segment may outlast those before it.
+        self.repeat_layout();
+        Ok(())
+    }
+
+    /// Begins a segment with the layout, since the segment may outlast those before it.
+    fn repeat_layout(&mut self) {
         if let Some(layout) = self.layout {
             self.kept.resize(HEAD_BYTES, 0);
             JournalRecord::Turn { core: 0, next_version: 0 }.put(&mut self.kept);
             JournalRecord::Layout(layout).put(&mut self.kept);
             self.seal(0..self.kept.len(), self.is_whole());
         }
-        Ok(())
     }
 
     /// The segments that none of these snapshots needs, the oldest first.

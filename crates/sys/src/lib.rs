@@ -18,6 +18,7 @@ pub mod prefault;
 pub mod process;
 pub mod random;
 pub mod secret_file;
+pub mod set_aside;
 pub mod snapshot_builder;
 pub mod snapshot_directory;
 pub mod users_file;

@@ -3,6 +3,7 @@
 //! ```text
 //! log-lock           locked by the node that uses the directory
 //! log-0000000007     a segment; the highest number is the newest
+//! log-flushed        exists while a flush deletes all segments and snapshots
 //! ```
 //!
 //! Nothing else in it is touched, so it can hold the snapshots too.
@@ -18,9 +19,11 @@ use std::sync::Arc;
 
 use crate::direct_io::{ALIGNMENT, Aligned, is_refusal, set_direct};
 use crate::directory_lock::lock;
-use ringlane_journal::JournalDisk;
+use crate::snapshot_directory::SnapshotDirectory;
+use ringlane_journal::{JournalDisk, OPENING_BYTES};
 
 const PREFIX: &str = "log-";
+const FLUSHED: &str = "log-flushed";
 const READ_BYTES: usize = 64 << 10;
 /// Least and most bytes of a direct write.
 const DIRECT_BYTES_MIN: usize = 128 << 10;
@@ -28,7 +31,16 @@ const DIRECT_BYTES_MAX: usize = 1 << 20;
 
 /// Whether a directory holds a log.
 pub fn has_log(path: &Path) -> bool {
-    segments_in(path).is_ok_and(|segments| !segments.is_empty())
+    segments_in(path).is_ok_and(|segments| !segments.is_empty()) || path.join(FLUSHED).exists()
+}
+
+/// The segments in a directory, oldest first. A last one without records is omitted, because the
+/// writer may reuse its file.
+pub fn segment_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let segments = segments_in(directory)?.into_iter();
+    let mut files: Vec<_> = segments.map(|segment| directory.join(name_of(segment))).collect();
+    files.pop_if(|last| fs::metadata(last).is_ok_and(|it| it.len() <= OPENING_BYTES));
+    Ok(files)
 }
 
 /// The numbers of the segments in a directory, in ascending order.
@@ -98,6 +110,31 @@ impl JournalDirectory {
         self.segments().unwrap_or_default().into_iter().map(bytes).sum()
     }
 
+    /// Marks all segments and snapshots as flushed, in one step that needs no space. No segment
+    /// can be created until [`Self::finish_flush`] has succeeded.
+    pub fn begin_flush(&self) -> io::Result<()> {
+        let marker = self.path.join(FLUSHED);
+        match self.segments()?.first() {
+            Some(&segment) => fs::rename(self.path_of(segment), marker),
+            None => writing().create(true).open(marker).map(drop),
+        }
+    }
+
+    /// Deletes all segments and snapshots if they are marked as flushed.
+    pub fn finish_flush(&self, snapshots: &SnapshotDirectory) -> io::Result<()> {
+        let marker = self.path.join(FLUSHED);
+        if !marker.try_exists()? {
+            return Ok(());
+        }
+        let directory = File::open(&self.path)?;
+        directory.sync_all()?;
+        self.segments()?.into_iter().try_for_each(|it| fs::remove_file(self.path_of(it)))?;
+        snapshots.clear()?;
+        directory.sync_all()?;
+        fs::remove_file(marker)?;
+        directory.sync_all()
+    }
+
     fn path_of(&self, segment: u64) -> PathBuf {
         self.path.join(name_of(segment))
     }
@@ -140,6 +177,9 @@ impl JournalDisk for JournalDirectory {
     }
 
     fn create(&mut self, segment: u64) -> io::Result<()> {
+        if self.path.join(FLUSHED).try_exists()? {
+            return Err(io::Error::other("flushed files remain until the node is restarted"));
+        }
         let file = writing().create(true).truncate(true).open(self.path_of(segment))?;
         self.current = Some((segment, file));
         File::open(&self.path)?.sync_all()

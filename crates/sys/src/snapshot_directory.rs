@@ -3,6 +3,7 @@
 //! ```text
 //! lock                          locked by the node that uses the directory
 //! seed                          of the hash that gives keys their cores
+//! limits                        the memory, item size and databases with which the data was written
 //! snapshot-0000000007/          a whole one: manifest, core-0, core-1, ...; the highest number is the newest
 //! unfinished/                   one that is being written or removed
 //! ```
@@ -19,6 +20,11 @@ use crate::direct_file::DirectReader;
 use crate::directory_lock::lock;
 use ringlane_snapshot::{BatchReader, SavedRecord, SnapshotFault, SnapshotManifest};
 
+/// The name of the file that holds the hash seed.
+pub const SEED: &str = "seed";
+const LIMITS: &str = "limits";
+/// The first word of that file, with the version of its format.
+const LIMITS_FORMAT: &str = "RLLIMITS-1 ";
 const MANIFEST: &str = "manifest";
 const PREFIX: &str = "snapshot-";
 const UNFINISHED: &str = "unfinished";
@@ -33,6 +39,11 @@ pub fn core_file(core: usize) -> String {
 /// Creates a file that only this user can read: it holds what clients have stored.
 pub fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Whether an error means that the disk or the user's quota is full.
+pub fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Writes and syncs the manifest of the snapshot in the directory `snapshot`.
@@ -81,11 +92,13 @@ impl Generation {
     /// # Errors
     /// A sentence that names the file and its fault.
     pub fn manifest(&self) -> Result<SnapshotManifest, String> {
-        self.with_file(MANIFEST, |file| {
-            let mut bytes = Vec::new();
-            file.take(MANIFEST_BYTES_MAX).read_to_end(&mut bytes)?;
-            SnapshotManifest::decode(&bytes)
-        })
+        self.with_file(MANIFEST, read_manifest)
+    }
+
+    /// Whether its manifest has a format that this release cannot read.
+    pub fn has_other_format(&self) -> bool {
+        let manifest = File::open(self.path.join(MANIFEST)).map(read_manifest);
+        matches!(manifest, Ok(Err(SnapshotFault::OtherVersion(_))))
     }
 
     /// Shows each record in the file of `core` with the number of those before it, while `goes_on`, which is told
@@ -130,6 +143,34 @@ impl Generation {
     }
 }
 
+fn read_manifest(file: File) -> Result<SnapshotManifest, SnapshotFault> {
+    let mut bytes = Vec::new();
+    file.take(MANIFEST_BYTES_MAX).read_to_end(&mut bytes)?;
+    SnapshotManifest::decode(&bytes)
+}
+
+/// The settings that decide whether stored data fits into a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DataLimits {
+    /// `--memory`.
+    pub memory_bytes: u64,
+    /// `--max-item-size`.
+    pub item_bytes: u64,
+    /// `--databases`.
+    pub databases: u64,
+}
+
+impl DataLimits {
+    /// The higher value of each limit.
+    pub fn max_each(self, other: Self) -> Self {
+        Self {
+            memory_bytes: self.memory_bytes.max(other.memory_bytes),
+            item_bytes: self.item_bytes.max(other.item_bytes),
+            databases: self.databases.max(other.databases),
+        }
+    }
+}
+
 /// A directory of snapshots that this process has to itself.
 #[derive(Debug)]
 pub struct SnapshotDirectory {
@@ -155,13 +196,42 @@ impl SnapshotDirectory {
         })?;
         let directory = Self { path: path.to_owned(), _lock: lock };
         // Better found out now than at shutdown.
-        directory.begin().and_then(|_| directory.discard()).map_err(unusable)?;
-        Ok(directory)
+        match directory.begin().and_then(|_| directory.discard()) {
+            Err(error) if !is_out_of_space(&error) => Err(unusable(error)),
+            _ => Ok(directory),
+        }
+    }
+
+    /// The path of the directory.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The limits that were last recorded.
+    pub fn limits(&self) -> Option<DataLimits> {
+        let text = fs::read_to_string(self.path.join(LIMITS)).ok()?;
+        let mut numbers = text.strip_prefix(LIMITS_FORMAT)?.split_whitespace();
+        let mut next = || numbers.next()?.parse().ok();
+        Some(DataLimits { memory_bytes: next()?, item_bytes: next()?, databases: next()? })
+    }
+
+    /// Records the limits. The file has a fixed length, so a full disk can overwrite it.
+    pub fn record_limits(&self, limits: DataLimits) -> io::Result<()> {
+        if self.limits() == Some(limits) {
+            return Ok(());
+        }
+        let DataLimits { memory_bytes, item_bytes, databases } = limits;
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+        let mut file = options.open(self.path.join(LIMITS))?;
+        let text = format!("{LIMITS_FORMAT}{memory_bytes:20} {item_bytes:10} {databases:3}\n");
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
     }
 
     /// The seed that is noted here; if there is none, `fresh` is from now on. Nothing depends on its being kept.
     pub fn lasting_seed(&self, fresh: u64) -> u64 {
-        let path = self.path.join("seed");
+        let path = self.path.join(SEED);
         let noted = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
         noted.unwrap_or_else(|| {
             let _ = fs::remove_file(&path);
@@ -197,12 +267,15 @@ impl SnapshotDirectory {
         Ok(path)
     }
 
-    /// Removes all but the newest `keep` snapshots.
-    pub fn prune(&self, keep: usize) -> io::Result<()> {
-        for old in list(&self.path)?.iter().rev().skip(keep) {
-            fs::rename(&old.path, self.path.join(UNFINISHED))?;
-            self.discard()?;
-        }
-        Ok(())
+    /// Removes a snapshot.
+    pub fn remove(&self, snapshot: &Generation) -> io::Result<()> {
+        fs::rename(&snapshot.path, self.path.join(UNFINISHED))?;
+        self.discard()
+    }
+
+    /// Durably removes all snapshots.
+    pub(crate) fn clear(&self) -> io::Result<()> {
+        list(&self.path)?.iter().try_for_each(|snapshot| self.remove(snapshot))?;
+        File::open(&self.path)?.sync_all()
     }
 }

@@ -241,6 +241,10 @@ impl ClusterDriver {
 
     fn perform(self: &Rc<Self>, effect: GovernorEffect, now: Instant) {
         match effect {
+            _ if self.node.stored.refusal().is_some() => self.node.stop(),
+            GovernorEffect::DataRejected(why) => {
+                self.node.stored.preserve_rejected(&self.node.config, &why);
+            }
             GovernorEffect::Datagram { to, bytes } => {
                 self.state.borrow_mut().gossip.sent += bytes.len() as u64;
                 let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;

@@ -63,7 +63,14 @@ impl CoreState {
     ) {
         let later = (at > self.now).then_some(at);
         let client = client.asker(self.engine.config().core);
-        let flush = Transaction::flush(client, databases, later, self.core_count());
+        let journal = self.node.journal.as_ref().filter(|_| later.is_none());
+        let flush = match journal {
+            Some(it) if it.full_disk.admit_flush(databases, it.queue.handed()) => {
+                self.node.snapshots.iter().for_each(|snapshots| snapshots.wanted.notify_one());
+                Transaction::forced_flush(client, databases, self.core_count())
+            }
+            _ => Transaction::flush(client, databases, later, self.core_count()),
+        };
         mesh.send(0, CoreMessage::Transaction(flush));
     }
 

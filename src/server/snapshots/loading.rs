@@ -9,6 +9,8 @@ use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
 use super::core::{LoadTerms, Order};
+use super::restoring::Restored;
+use super::verdict::{Cause, Omission};
 use super::{Keeper, LOOK_EVERY, shared};
 use crate::server::node::Node;
 use ringlane_metrics::stats::persistence::LoadTally;
@@ -40,21 +42,22 @@ struct Reading<'a> {
 }
 
 impl Keeper {
-    /// Loads the newest snapshot that is sound, if there is one, and returns its manifest.
-    pub(super) fn load(&self, node: &Node) -> Result<Option<SnapshotManifest>, String> {
+    /// Loads the newest snapshot that is sound, if there is one.
+    pub(super) fn load(&self, node: &Node) -> Result<Restored, String> {
         let generations = directory::generations(&self.config.directory)?;
+        let mut omissions = Vec::new();
         for generation in generations.iter().rev() {
-            let refusal = match self.load_one(node, generation) {
-                Ok(manifest) => return Ok(Some(manifest)),
-                Err(_) if node.is_stopping() => return Ok(None),
-                Err(refusal) => refusal,
+            let omission = match self.load_one(node, generation) {
+                Ok(restored) => return Ok(Restored { omissions, ..restored }),
+                Err(_) if node.is_stopping() => return Ok(Restored::default()),
+                Err(omission) => omission,
             };
-            if self.config.is_strict {
-                return Err(format!(
-                    "{refusal}: remove that snapshot, or start without --snapshot-strict"
-                ));
+            // The log may still make up for a damaged snapshot.
+            if omission.cause != Cause::Damage || node.journal.is_none() {
+                omission.check(&node.config)?;
             }
-            log::warn!(kind = "snapshot"; "{refusal}: skipping that snapshot");
+            log::warn!(kind = "snapshot"; "{}: skipping that snapshot", omission.text);
+            omissions.push(omission);
             self.order_all(node, || Order::Forget);
             node.recovered.note_partial();
         }
@@ -65,15 +68,20 @@ impl Keeper {
             if node.journal.is_some() { "from the write-ahead log" } else { "empty" },
             self.config.directory.display()
         );
-        Ok(None)
+        Ok(Restored { omissions, ..Restored::default() })
     }
 
-    fn load_one(&self, node: &Node, generation: &Generation) -> Result<SnapshotManifest, String> {
-        let (manifest, now, path) =
-            (generation.manifest()?, node.clock.now(), generation.path.display());
+    fn load_one(&self, node: &Node, generation: &Generation) -> Result<Restored, Omission> {
+        let unreadable = |text| {
+            let cause = if generation.has_other_format() { Cause::Format } else { Cause::Damage };
+            Omission { cause, text }
+        };
+        let manifest = generation.manifest().map_err(unreadable)?;
+        let (now, path) = (node.clock.now(), generation.path.display());
         let age = now.since(manifest.begun);
         if self.config.age_max.is_some_and(|most| age > most) {
-            return Err(format!("{path} is {} s old, more than --snapshot-max-age", age.as_secs()));
+            let text = format!("{path} is {} s old, more than --snapshot-max-age", age.as_secs());
+            return Err(Omission { cause: Cause::Skipped, text });
         }
         let (config, begun) = (&node.config, Instant::now());
         let selection = LoadSelection::new(&manifest, config.memory_bytes, config.databases, now);
@@ -88,13 +96,8 @@ impl Keeper {
             left_out: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
         };
-        let tally = self.feed_cores(&reading, now)?;
+        let tally = self.feed_cores(&reading, now).map_err(unreadable)?;
         let LoadTally { items, expired, left_out, evicted } = tally;
-        if self.config.is_strict && left_out > 0 {
-            return Err(format!(
-                "{left_out} items of {path} exceed --memory, --max-item-size or --databases"
-            ));
-        }
         manifest.files.iter().for_each(|file| node.recovered.add(&file.summary.provenance));
         let left_out = left_out + evicted;
         if left_out > 0 {
@@ -109,7 +112,12 @@ impl Keeper {
         );
         let status = &mut shared(node).state().status;
         (status.loaded, status.saved_at) = (tally, Some(manifest.ended));
-        Ok(manifest)
+        Ok(Restored {
+            manifest: Some(manifest),
+            number: generation.number,
+            tally,
+            omissions: Vec::new(),
+        })
     }
 
     /// Has all files read and the cores load their records, and tells of the progress meanwhile.

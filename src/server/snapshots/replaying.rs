@@ -8,8 +8,10 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use super::core::{JournalStart, Order};
+use super::restoring::Restored;
 use super::saving::Unsaved;
-use super::{Keeper, directory, shared};
+use super::verdict::{Cause, Omission};
+use super::{Keeper, directory, pending_flush, shared};
 use crate::server::journal::{JournalKeeper, Unsettled};
 use crate::server::node::Node;
 use ringlane_journal::{
@@ -25,49 +27,89 @@ use ringlane_types::key::{Database, Databases};
 const BATCH_BYTES: usize = 32 << 10;
 const BATCHES_WAITING: usize = 16;
 
+/// A log that has been replayed and is not yet open for writing.
+pub(super) struct Replayed {
+    pub(super) tally: LoadTally,
+    directory: JournalDirectory,
+    recovery: JournalRecovery,
+    replay: JournalReplay,
+    base_bytes: u64,
+    has_left_out: bool,
+    surplus: Databases,
+}
+
 impl Keeper {
-    /// Replays the log behind the snapshot that was loaded, if the node has one, and goes on with it.
+    /// Plans the replay and notes what it cannot restore. Drops a snapshot that precedes a hole.
+    fn plan_replay(
+        &self,
+        node: &Node,
+        directory: &JournalDirectory,
+        restored: &mut Restored,
+    ) -> Result<JournalRecovery, String> {
+        let path = node.config.journal.as_ref().expect("it has a directory").directory.display();
+        let unreadable = |error| directory.refusal(&error);
+        let base = restored.manifest.as_ref().map(|it| JournalBase { id: it.id, begun: it.begun });
+        let recovery = JournalRecovery::plan(directory, base).map_err(unreadable)?;
+        let (cause, problem) = match (recovery.fault, &restored.manifest) {
+            (Some(fault @ JournalFault::OtherFormat { .. }), _) => {
+                (Cause::Format, fault.to_string())
+            }
+            (Some(fault), _) => (Cause::Damage, fault.to_string()),
+            (None, None) if !recovery.is_from_origin() => {
+                (Cause::Damage, "follows a snapshot that is missing or unreadable".into())
+            }
+            (None, Some(it))
+                if recovery.skips_changes(directory, it.boot).map_err(unreadable)? =>
+            {
+                (Cause::Unwanted, "is older than a snapshot that was taken without it".into())
+            }
+            (None, _) => {
+                // The log holds all that the newer, damaged snapshots held.
+                let is_covered =
+                    |it: &&mut Omission| it.cause == Cause::Damage && recovery.bytes() > 0;
+                restored
+                    .omissions
+                    .iter_mut()
+                    .filter(is_covered)
+                    .for_each(|it| it.cause = Cause::Skipped);
+                return Ok(recovery);
+            }
+        };
+        let text = format!("the write-ahead log in {path} {problem}");
+        restored.omissions.push(Omission { cause, text });
+        restored.omissions.iter().rev().try_for_each(|omission| omission.check(&node.config))?;
+        if recovery.fault.is_some() {
+            log::warn!(kind = "log";
+                "the write-ahead log in {path} {problem}: skipping the snapshot and the changes \
+                 logged before that point"
+            );
+            self.order_all(node, || Order::Forget);
+            (restored.manifest, restored.tally) = Default::default();
+            shared(node).state().status.loaded = restored.tally;
+        }
+        Ok(recovery)
+    }
+
+    /// Replays the log behind the loaded snapshot. `None` if the node has no log or stops.
     ///
     /// # Errors
     /// A sentence that says why the node does not start.
     pub(super) fn replay(
         &mut self,
-        node: &Arc<Node>,
-        mut loaded: Option<SnapshotManifest>,
-    ) -> Result<(), String> {
-        let Some(directory) = self.journal_directory.take() else { return Ok(()) };
+        node: &Node,
+        restored: &mut Restored,
+    ) -> Result<Option<Replayed>, String> {
+        let Some(directory) = self.journal_directory.take() else { return Ok(None) };
         let path = node.config.journal.as_ref().expect("it has a directory").directory.display();
         let begun = Instant::now();
-        let base = loaded.as_ref().map(|it| JournalBase { id: it.id, begun: it.begun });
-        let recovery =
-            JournalRecovery::plan(&directory, base).map_err(|it| directory.refusal(&it))?;
-        if let Some(fault) = recovery.fault {
-            if self.config.is_strict || matches!(fault, JournalFault::OtherFormat { .. }) {
-                return Err(format!(
-                    "the write-ahead log in {path} {fault}: remove its files to start from the \
-                     snapshot alone"
-                ));
-            }
-            log::warn!(kind = "log";
-                "the write-ahead log in {path} {fault}: discarding the snapshot and the changes \
-                 logged before that point"
-            );
-            self.order_all(node, || Order::Forget);
-            (shared(node).state().status.loaded, loaded) = Default::default();
-        }
-        let replayed = self.feed_changes(node, (&directory, &recovery), loaded.as_ref());
+        let recovery = self.plan_replay(node, &directory, restored)?;
+        let loaded = restored.manifest.as_ref();
+        let replayed = self.feed_changes(node, (&directory, &recovery), loaded);
         if node.is_stopping() {
-            return Ok(());
+            return Ok(None);
         }
         let (replay, tally, surplus) = replayed.map_err(|error| directory.refusal(&error))?;
         check_pinned(node, &replay.layout)?;
-        if self.config.is_strict && tally.left_out > 0 {
-            let count = tally.left_out;
-            return Err(format!(
-                "{count} changes in {path} exceed --memory, --max-item-size or --databases: raise \
-                 that limit, or start without --snapshot-strict"
-            ));
-        }
         let left_out = tally.left_out + tally.evicted;
         log::log!(
             if left_out > 0 { log::Level::Warn } else { log::Level::Info },
@@ -75,7 +117,7 @@ impl Keeper {
             replay.changes,
             begun.elapsed().as_secs_f64(),
         );
-        let before = shared(node).state().status.loaded;
+        let before = restored.tally;
         let is_partial = loaded.is_none() && !recovery.is_from_origin();
         let has_left_out = is_partial || left_out + before.left_out + before.evicted > 0;
         let horizon = recovery.since().filter(|_| is_partial).unwrap_or_default();
@@ -84,6 +126,20 @@ impl Keeper {
             node.recovered.note_partial();
         }
         let base_bytes = loaded.map_or(0, |manifest| manifest.total(|file| file.bytes));
+        Ok(Some(Replayed { tally, directory, recovery, replay, base_bytes, has_left_out, surplus }))
+    }
+
+    /// Opens a replayed log for writing.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start.
+    pub(super) fn resume_journal(
+        &mut self,
+        node: &Arc<Node>,
+        replayed: Replayed,
+    ) -> Result<(), String> {
+        let Replayed { directory, recovery, replay, base_bytes, has_left_out, surplus, .. } =
+            replayed;
         self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
         self.begin_journals(node, Some(replay), has_left_out, surplus);
         if recovery.fault.is_some() {
@@ -181,6 +237,7 @@ impl Keeper {
         cores.into_iter().for_each(|(core, batch)| _ = core.send(batch));
         drop(report);
         let mut tally = reports.iter().fold(LoadTally::default(), |all, core| LoadTally {
+            items: all.items + core.items,
             left_out: all.left_out + core.left_out,
             evicted: all.evicted + core.evicted,
             ..all
@@ -206,6 +263,21 @@ impl Keeper {
     /// Makes sure that the log has each change that a snapshot may hold, and the rest of its transaction.
     pub(super) fn cover_snapshot(&self, is_final: bool) -> Result<(), Unsaved> {
         Ok(self.journal.iter().filter(|_| !is_final).try_for_each(|journal| journal.settle())?)
+    }
+
+    /// Deletes the files that a flush on a full disk has made obsolete, if one is pending.
+    pub(super) fn discard_flushed(&self, node: &Node) {
+        let Some((journal, position)) = self.journal.as_ref().zip(pending_flush(node)) else {
+            return;
+        };
+        let _files = node.stored.lock_files();
+        let discarded = self.retention.preserve_others(node, &self.directory).and_then(|_| {
+            journal.discard_before(position, &self.directory).map_err(|error| error.to_string())
+        });
+        if let Err(why) = discarded {
+            log::error!(kind = "log"; "the flush has freed no disk space: {why}");
+        }
+        journal.end_flush();
     }
 
     /// Removes the part of the log that no snapshot needs, now that there is a new one.

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::core::{Handover, Order, emptied};
-use super::{Keeper, LOOK_EVERY, shared};
+use super::{Keeper, LOOK_EVERY, pending_flush, shared};
 use crate::server::node::Node;
 use ringlane_config::size::Size;
 use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest, SnapshotOrigin};
@@ -36,7 +36,11 @@ impl From<io::Error> for Unsaved {
 
 impl Keeper {
     /// Takes a snapshot, and removes those that are no longer kept. A failure leaves everything as it was.
-    pub(super) fn save(&self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
+    pub(super) fn save(
+        &mut self,
+        node: &Node,
+        is_final: bool,
+    ) -> Result<SnapshotManifest, Unsaved> {
         let mut changes = 0;
         let saved = self.write(node, is_final, &mut changes).and_then(|manifest| {
             node.scripts
@@ -56,11 +60,10 @@ impl Keeper {
             node.clock.now().since(manifest.begun).as_secs_f64(),
             path.display()
         );
-        if let Err(error) = self.directory.prune(self.config.keep as usize) {
-            log::warn!(kind = "snapshot";
-                "cannot remove old snapshots from {}: {error}",
-                self.config.directory.display()
-            );
+        self.retention.note_written(&path);
+        let _files = node.stored.lock_files();
+        if let Err(why) = self.retention.prune(node, &self.directory, self.config.keep as usize) {
+            log::warn!(kind = "snapshot"; "{why}");
         }
         self.prune_journal(&manifest);
         Ok(manifest)
@@ -115,6 +118,9 @@ impl Keeper {
         while files.contains(&None) {
             if !is_final && node.is_stopping() {
                 return Err(Unsaved::Overtaken);
+            }
+            if pending_flush(node).is_some() {
+                return Err(Unsaved::Failed("the disk of the write-ahead log is full".into()));
             }
             if let Some(early) = due.checked_duration_since(Instant::now()).filter(|_| !is_final) {
                 std::thread::sleep(early.min(LOOK_EVERY));

@@ -1,17 +1,21 @@
 //! A core moves into its part of the memory, and the cores agree on what the node has before any of them serves.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::fs::File;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Barrier, Mutex, MutexGuard};
 use std::time::Instant;
 
 use super::holder::Holder;
+use super::reinserting::ReadOutcome;
+use super::unusable;
 use crate::server::node::Node;
 use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
 use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome};
 use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
+use ringlane_sys::mapping;
 use ringlane_sys::prefault::{self, Prefaulter};
 use ringlane_types::time::Instant as WallTime;
 
@@ -29,11 +33,19 @@ pub(in crate::server) struct WarmMemory {
     pub(super) needs_all: bool,
     /// That of what a cluster's node has held, unless a snapshot or log has the same records.
     pub(super) provenance: Option<Provenance>,
-    /// The items of some old core are stored anew.
-    pub(super) is_any_read: Arc<AtomicBool>,
+    /// No snapshot or log holds the items of the last process.
+    pub(super) is_only_copy: bool,
+    pub(super) read: Arc<ReadOutcome>,
+    pub(super) trial: Option<Trial>,
     pub(super) begun: Instant,
     pub(super) all_cores: Barrier,
     pub(super) state: Mutex<State>,
+}
+
+/// A conversion whose new memory replaces the old one only if all items fit.
+pub(super) struct Trial {
+    pub(super) old: File,
+    pub(super) new: File,
 }
 
 /// What the cores report, and the header that waits to be written.
@@ -73,7 +85,7 @@ impl WarmMemory {
             Some(MemoryUse::InPlace) => {
                 tally.kept_cores > 0 && !(self.needs_all && tally.lost_cores > 0)
             }
-            Some(MemoryUse::Reinserted) => self.is_any_read.load(Ordering::Relaxed),
+            Some(MemoryUse::Reinserted) => self.read.is_any_read.load(Ordering::Relaxed),
             None => false,
         }
     }
@@ -102,6 +114,27 @@ impl WarmMemory {
             provenance.current_until = provenance.current_until.max(provenance.horizon);
         }
         Some(provenance)
+    }
+
+    /// Replaces the old memory after a trial.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start. The old memory is then unchanged.
+    fn end_trial(&self, node: &Node) -> Result<(), String> {
+        let Some(Trial { old, new }) = &self.trial else { return Ok(()) };
+        let left_out = self.state().tally.left_out;
+        if left_out > 0 {
+            let problem = format!(
+                "has {left_out} items that exceed --memory, --max-item-size or --databases"
+            );
+            unusable::set_aside(&node.config, &self.holder, &problem, "raise that limit")?;
+        }
+        self.holder.publish(new).map_err(|error| super::failure(&self.holder, &error))?;
+        super::marks::write(&node.config, self.mark, false);
+        if left_out == 0 {
+            mapping::empty(old);
+        }
+        Ok(())
     }
 
     fn unseal(&self) {
@@ -219,9 +252,18 @@ impl CoreMemory {
         // The header vouches for the notes and the provenance too.
         shared.all_cores.wait();
         if is_leader {
-            shared.log_outcome();
+            shared.state().tally.left_out += shared.read.left_out.load(Ordering::Relaxed);
+            let is_only_copy = shared.is_only_copy && shared.is_inherited();
+            node.stored.is_only_in_memory.store(is_only_copy, Ordering::Relaxed);
             if shared.is_inherited() || node.config.snapshots.is_none() {
                 shared.seal();
+            }
+            match shared.end_trial(node) {
+                Ok(()) => shared.log_outcome(),
+                Err(refusal) => {
+                    shared.holder.discard_unpublished();
+                    node.stored.refuse(refusal);
+                }
             }
         }
         shared.all_cores.wait();

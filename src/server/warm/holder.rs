@@ -15,6 +15,8 @@ use ringlane_sys::mapping::{self, MemoryFile};
 /// The name of the file in its directory, and in systemd's store.
 const FILE_NAME: &str = "memory";
 pub(super) const DESCRIPTOR_NAME: &str = "ringlane-memory";
+/// The extension of a file that has not replaced the previous one yet.
+const UNPUBLISHED: &str = "new";
 /// How long a start waits for the last process to end: the kernel takes a while to unmap much memory.
 const PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -44,7 +46,9 @@ impl Holder {
                 "--memory-fd-store needs systemd: set FileDescriptorStoreMax=1 in the unit, or use --memory-dir".into()
             });
         };
-        Ok(Self::Directory { _lock: lock(path)?, file: path.join(FILE_NAME) })
+        let holder = Self::Directory { _lock: lock(path)?, file: path.join(FILE_NAME) };
+        holder.discard_unpublished();
+        Ok(holder)
     }
 
     /// What the log calls the memory.
@@ -66,24 +70,43 @@ impl Holder {
         }
     }
 
-    /// Puts a new file of at least this length in the place of that one, which lasts while it is open.
+    /// Creates a file of at least this length. The old one stays until [`Self::publish`].
     pub(super) fn create(&self, bytes: u64) -> io::Result<MemoryFile> {
+        self.discard_unpublished();
         let file = MemoryFile(match self {
             Self::Directory { file, .. } => {
-                let _ = fs::remove_file(file);
-                options().create_new(true).open(file)?
+                options().create_new(true).open(file.with_extension(UNPUBLISHED))?
             }
-            Self::Systemd(address) => {
-                let file =
-                    rustix::fs::memfd_create(DESCRIPTOR_NAME, rustix::fs::MemfdFlags::CLOEXEC)?
-                        .into();
-                notify(address, "FDSTOREREMOVE=1", None)?;
-                notify(address, "FDSTORE=1", Some(&file))?;
-                file
+            Self::Systemd(_) => {
+                rustix::fs::memfd_create(DESCRIPTOR_NAME, rustix::fs::MemfdFlags::CLOEXEC)?.into()
             }
         });
         file.0.set_len(bytes.next_multiple_of(file.block_bytes()?))?;
         Ok(file)
+    }
+
+    /// Puts the `created` file in the place of the old one, which lasts while it is open.
+    pub(super) fn publish(&self, created: &File) -> io::Result<()> {
+        match self {
+            Self::Directory { file, .. } => fs::rename(file.with_extension(UNPUBLISHED), file),
+            Self::Systemd(address) => {
+                notify(address, "FDSTOREREMOVE=1", None)?;
+                notify(address, "FDSTORE=1", Some(created))
+            }
+        }
+    }
+
+    /// Removes a file that was created and not published.
+    pub(super) fn discard_unpublished(&self) {
+        if let Self::Directory { file, .. } = self {
+            let _ = fs::remove_file(file.with_extension(UNPUBLISHED));
+        }
+    }
+
+    /// The space that such a file occupies in the directory.
+    pub(super) fn unpublished_bytes(&self) -> u64 {
+        let Self::Directory { file, .. } = self else { return 0 };
+        fs::metadata(file.with_extension(UNPUBLISHED)).map_or(0, |it| it.blocks() * 512)
     }
 
     /// The bytes by which files can grow there; `None` without a limit.

@@ -4,7 +4,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ringlane_config::Config;
 use ringlane_snapshot::RunMark;
@@ -16,8 +16,16 @@ pub(super) fn read(config: &Config) -> Vec<RunMark> {
 
 /// Whether the process `mark` has stopped with its last snapshot, and the log, if there is one, ends there.
 pub(super) fn is_all_saved_by(config: &Config, mark: RunMark) -> bool {
-    let read = files(config).last().and_then(|file| fs::read(file).ok());
-    read.is_some_and(|it| it == encode(mark, true))
+    files(config).last().is_some_and(|file| says_saved(&file, mark))
+}
+
+/// Whether the process `mark` has stopped with its last snapshot, with or without a log.
+pub(super) fn has_final_snapshot(config: &Config, mark: RunMark) -> bool {
+    files(config).next().is_some_and(|file| says_saved(&file, mark))
+}
+
+fn says_saved(file: &Path, mark: RunMark) -> bool {
+    fs::read(file).is_ok_and(|it| it == encode(mark, true))
 }
 
 /// Replaces them: at the start, and once more if the process `has_saved_all`. They need no sync, since no memory

@@ -2,12 +2,13 @@
 //!
 //! It gives each page back to the kernel when it has read it, so that the two memories together take little more
 //! than one. Only long values and large collections are there twice for a while.
+//! If the items may not fit, the old memory stays intact until all of them have.
 
 use std::fs::File;
 use std::io;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
 use ringlane_shard::{LastingMemory, Remains};
@@ -25,7 +26,8 @@ const BATCHES_WAITING: usize = 8;
 
 /// An old memory, and where its items go.
 pub(super) struct Reinsertion {
-    pub(super) file: File,
+    /// The file, if it is freed while it is read.
+    pub(super) consumed: Option<File>,
     pub(super) cores: Vec<LastingMemory>,
     pub(super) places: DatabaseMap,
     /// Those of the new process.
@@ -34,8 +36,16 @@ pub(super) struct Reinsertion {
     pub(super) hash_seed: u64,
     /// What had expired by then stays so.
     pub(super) now: Instant,
-    /// Set before the last batch is sent, unless all cores were lost.
-    pub(super) is_any_read: Arc<AtomicBool>,
+    pub(super) outcome: Arc<ReadOutcome>,
+}
+
+/// What the thread has found. Complete before the last batch is sent.
+#[derive(Default)]
+pub(super) struct ReadOutcome {
+    /// At least one old shard was sound.
+    pub(super) is_any_read: AtomicBool,
+    /// Items in databases that the new process lacks.
+    pub(super) left_out: AtomicU64,
 }
 
 impl Reinsertion {
@@ -52,6 +62,8 @@ impl Reinsertion {
         let mut route = |mut record: SavedRecord<'_>| {
             record.key.database = self.places.shown(record.key.database);
             if u32::from(record.key.database.number()) >= self.databases {
+                let is_item = record.item.is_some_and(|item| item.is_first);
+                self.outcome.left_out.fetch_add(is_item.into(), Ordering::Relaxed);
                 return;
             }
             let core =
@@ -65,13 +77,17 @@ impl Reinsertion {
         for (core, memory) in self.cores.into_iter().enumerate() {
             match Remains::of(memory) {
                 Ok(remains) => {
-                    self.is_any_read.store(true, Ordering::Relaxed);
-                    remains.drain(self.now, &mut route, prefault::discard_shared);
+                    self.outcome.is_any_read.store(true, Ordering::Relaxed);
+                    remains.drain(self.now, &mut route, |page| {
+                        if self.consumed.is_some() {
+                            prefault::discard_shared(page);
+                        }
+                    });
                 }
                 Err(loss) => super::log_loss(core, loss),
             }
         }
-        mapping::empty(&self.file);
+        self.consumed.iter().for_each(mapping::empty);
         cores.iter().zip(batches).for_each(|(core, batch)| _ = core.send(batch));
     }
 }

@@ -20,6 +20,7 @@ use crate::server::shared_journal::SharedJournal;
 use ringlane_config::Fsync;
 use ringlane_journal::JournalLane;
 use ringlane_metrics::latency::StallCause;
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
 /// One core's end of the journal.
@@ -30,11 +31,22 @@ pub(super) struct CoreJournal {
     paused_until: Instant,
     /// No connection is left that could be told of a change up to this position, which was not synced.
     given_up: u64,
+    /// The databases last published as holding items: all, while the log is writable.
+    occupied: Databases,
+    /// Sends are held for a flush on a full disk, although `--fsync` is not `always`.
+    awaits_flush: bool,
 }
 
 impl CoreJournal {
     pub(super) fn new(shared: Arc<SharedJournal>) -> Self {
-        Self { shared, lane: JournalLane::default(), paused_until: Instant::default(), given_up: 0 }
+        Self {
+            shared,
+            lane: JournalLane::default(),
+            paused_until: Instant::default(),
+            given_up: 0,
+            occupied: Databases::ALL,
+            awaits_flush: false,
+        }
     }
 
     /// Tells the core what the journal demands of this turn. A node of a cluster refuses nothing: it stops.
@@ -69,17 +81,33 @@ impl Worker {
     #[inline(never)]
     fn hand_over(&mut self) {
         let Self { journal, core, cluster, sending, net, .. } = self;
-        let CoreJournal { shared, lane, paused_until, given_up } =
+        let CoreJournal { shared, lane, paused_until, given_up, occupied, awaits_flush } =
             journal.as_mut().expect("it has one");
+        let databases =
+            if shared.is_failing() { core.engine.occupied_databases() } else { Databases::ALL };
+        if std::mem::replace(occupied, databases) != databases {
+            shared.full_disk.set_occupied(core.engine.config().core as usize, databases);
+        }
         core.engine.end_journal_turn(core.now, |turn| shared.append(lane, turn));
         core.end_part(StallCause::Log);
         cluster.iter_mut().for_each(|it| it.links.pause(core.now < *paused_until, net));
         if shared.config.fsync != Fsync::Always {
+            // A flush on a full disk is acknowledged when its files are gone.
+            if shared.full_disk.pending_flush().is_some() {
+                *awaits_flush = true;
+                sending.release(0, Some(shared.synced.load(Acquire) + 1), core, net);
+            } else if *awaits_flush {
+                sending.release(u64::MAX, None, core, net);
+                *awaits_flush = sending.awaited().is_some();
+            }
             return;
         }
-        // In this order, so that a failure is never taken for one of what has been synced since.
-        let (is_failing, synced) = (shared.is_failing(), shared.synced.load(Acquire));
-        let mut until = Some(shared.queue.promised()).filter(|promised| *promised > synced);
+        // In this order, so that a failure is never taken for one of what has been synced since,
+        // or of a flush that is about to free the disk.
+        let promised = shared.queue.promised();
+        let is_failing = shared.full_disk.pending_flush().is_none() && shared.is_failing();
+        let synced = shared.synced.load(Acquire);
+        let mut until = Some(promised).filter(|promised| *promised > synced);
         cluster.iter_mut().for_each(|it| it.links.release(synced, until, net));
         if let Some(position) = until.take_if(|_| is_failing) {
             sending.give_up(synced, core);

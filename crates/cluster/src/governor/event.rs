@@ -142,6 +142,9 @@ pub enum GovernorEffect {
     /// This node has left the roster and others have copied what it held, or there is no other
     /// member.
     HandedOver,
+    /// The cores are about to drop their data for this reason. Its files must be preserved before
+    /// any later effect is performed.
+    DataRejected(String),
     /// Worth a line in the log.
     Log(LogLine),
 }

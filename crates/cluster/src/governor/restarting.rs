@@ -25,6 +25,7 @@ impl Governor {
         let boot = Boot(now.as_millis().max(old.boot.0 + 1));
         assert!(boot > old.boot, "what this node was promised as its former self is over");
         log(effects, true, old.key.0, why.into());
+        effects.push(GovernorEffect::DataRejected(why.into()));
         let identity = Identity::new(&old.id, boot, old.gossip, old.link);
         // Live nodes are found again through these.
         let mut settings = self.settings.membership.clone();

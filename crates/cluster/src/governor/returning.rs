@@ -189,6 +189,7 @@ impl Governor {
     fn refuse_data(&mut self, why: &str, effects: &mut Vec<GovernorEffect>) {
         let text = format!("discarding the loaded data: {why}");
         log(effects, true, self.identity().key.0, text);
+        effects.push(GovernorEffect::DataRejected(why.into()));
         self.drop_data(effects);
     }
 

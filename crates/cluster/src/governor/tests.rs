@@ -108,6 +108,7 @@ impl World {
                         self.deliver(at, GovernorEvent::Settled { core: 0, epoch });
                     }
                 }
+                GovernorEffect::DataRejected(_) => {}
                 GovernorEffect::HandedOver => self.nodes[at].handed_over = true,
                 _ => {}
             }

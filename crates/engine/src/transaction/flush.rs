@@ -34,6 +34,8 @@ pub(super) enum OnAllKeys {
 pub(super) enum Begins {
     /// At once: the client waits for it.
     Now,
+    /// The same, even while the write-ahead log refuses writes.
+    Forced,
     /// At this time: the client waits until that is noted.
     At(Instant),
     /// At once, for this time was noted: nobody waits.
@@ -52,6 +54,16 @@ impl Transaction {
         let begins = at.map_or(Begins::Now, Begins::At);
         let cores = if at.is_some() { 1 } else { core_count };
         Self::on_all_keys(client, OnAllKeys::Flush(databases, begins), cores)
+    }
+
+    /// An immediate flush that executes even while the write-ahead log refuses writes.
+    pub fn forced_flush(client: ClientRef, databases: Databases, core_count: u32) -> Box<Self> {
+        Self::on_all_keys(client, OnAllKeys::Flush(databases, Begins::Forced), core_count)
+    }
+
+    /// Whether it is a [forced flush](Self::forced_flush).
+    pub(super) fn is_forced(&self) -> bool {
+        matches!(self.on_all_keys, Some(OnAllKeys::Flush(_, Begins::Forced)))
     }
 
     /// One that exchanges the keys of two databases on the cores below `core_count`. It goes to core 0 first.
@@ -105,7 +117,7 @@ impl Engine {
                 let noted = &mut self.transactions.noted_flushes;
                 return noted.extend(databases.iter().map(|database| (database, at)));
             }
-            OnAllKeys::Flush(databases, Begins::Now) => self.flush_now(databases),
+            OnAllKeys::Flush(databases, Begins::Now | Begins::Forced) => self.flush_now(databases),
             OnAllKeys::Flush(databases, Begins::AsNoted) => {
                 self.shard.flush(self.transactions.databases.stored_in(databases));
             }

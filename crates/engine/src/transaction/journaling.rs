@@ -84,6 +84,13 @@ impl Engine {
         }
     }
 
+    /// The databases, as clients know them, in which this core holds items.
+    pub fn occupied_databases(&self) -> Databases {
+        let items = self.shard.database_items();
+        let stored = Database::all().filter(|it| items[it.index()] > 0);
+        stored.map(|it| self.databases().shown(it)).fold(Databases::NONE, Databases::with)
+    }
+
     /// Hands over what has changed since the last call, if anything has. Due before anything leaves the core.
     pub fn end_journal_turn(&mut self, now: Instant, hand_over: impl FnOnce(&JournalTurn<'_>)) {
         if self.cluster_part.is_some() {
@@ -125,7 +132,7 @@ impl Engine {
             return self.advance(transaction, now, budget);
         };
         let is_arriving = transaction.phase == Phase::Locking && transaction.position == 0;
-        if refuses && is_arriving && transaction.writes_here() {
+        if refuses && is_arriving && transaction.writes_here() && !transaction.is_forced() {
             (transaction.verdict, transaction.failure) =
                 (Verdict::Failed, encoded(&Response::Unlogged));
         }

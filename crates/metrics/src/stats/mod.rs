@@ -196,6 +196,8 @@ pub struct ProcessStats {
     pub system: Duration,
     /// Its memory, if the kernel tells.
     pub resident: Option<Resident>,
+    /// Size of the stored data that is set aside. Only the admin port reports it.
+    pub set_aside_bytes: u64,
 }
 
 /// The memory of the process as the kernel counts it.

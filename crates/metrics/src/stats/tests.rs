@@ -52,6 +52,7 @@ pub(super) fn with_snapshot(
     let mut cores = vec![CoreStats::default(), CoreStats::default()];
     change(&mut cores);
     let process = ProcessStats {
+        set_aside_bytes: 0,
         pid: 42,
         uptime: Duration::from_secs(100),
         user: Duration::from_micros(1_000_005),

@@ -31,6 +31,8 @@ impl JournalStart {
             engine.shard.end_loading(replay.next_version, now);
         }
         engine.begin_journal(self.has_left_out, self.are_due);
+        // On a full disk, reads must not wait for this turn to be synced.
+        engine.heed_journal(self.journal.is_failing(), false);
         engine.end_journal_turn(now, |turn| self.journal.append(&mut JournalLane::default(), turn));
     }
 }

@@ -34,6 +34,9 @@ pub(super) static ROWS: &[Setting] = &[
     setting("snapshot-strict", Snapshots, field!(snapshots?.is_strict, SWITCH))
         .help("Refuse to start if the newest snapshot is corrupt, too old or too large")
         .part_of("snapshots"),
+    setting("allow-partial-load", Snapshots, field!(allows_partial_load, SWITCH))
+        .help("Set aside stored data that cannot be loaded whole, instead of refusing to start")
+        .line_with("partial load", |it| it.allows_partial_load.then(|| "allowed".into())),
     setting("serve-while-loading", Snapshots, field!(snapshots?.serves_while_loading, SWITCH))
         .help("While a snapshot loads, return misses and accept writes instead of refusing both")
         .part_of("snapshots"),

@@ -1,10 +1,14 @@
-//! The families of the log of writes, on a node that has one.
+//! The families of stored data and the write-ahead log, on a node that has them.
 
 use super::{Page, Seconds};
 use crate::stats::Snapshot;
 use crate::stats::kind::Kind::{Counter, Gauge};
 
 pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
+    if snapshot.persistence.is_some() || snapshot.config.warm.is_some() {
+        let help = "Size of the stored data that the node could not use and has set aside.";
+        page.single("set_aside_bytes", Gauge, help, snapshot.process.set_aside_bytes);
+    }
     let Some(log) = snapshot.persistence.and_then(|status| status.journal.as_ref()) else { return };
     for (name, kind, help, value) in [
         ("log_bytes", Gauge, "Size of the write-ahead log.", log.bytes),

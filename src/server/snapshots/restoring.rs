@@ -1,0 +1,55 @@
+//! The order of a start from disk: load the snapshot, replay the log, judge what is missing, and
+//! only then write. A refused start therefore changes no stored data.
+
+use std::sync::Arc;
+
+use super::Keeper;
+use super::verdict::{Cause, Omission};
+use crate::server::node::Node;
+use ringlane_metrics::stats::persistence::LoadTally;
+use ringlane_snapshot::SnapshotManifest;
+
+/// The result of loading so far.
+#[derive(Debug, Default)]
+pub(super) struct Restored {
+    /// The snapshot whose items the cores hold.
+    pub(super) manifest: Option<SnapshotManifest>,
+    /// The number of the newest snapshot that could be read, or 0.
+    pub(super) number: u64,
+    pub(super) tally: LoadTally,
+    pub(super) omissions: Vec<Omission>,
+}
+
+impl Keeper {
+    /// Fills the cores from the disk and opens the log.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start.
+    pub(super) fn restore(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        let mut restored = self.load(node)?;
+        let replayed = if node.is_stopping() { None } else { self.replay(node, &mut restored)? };
+        if node.is_stopping() {
+            return Ok(());
+        }
+        let Restored { manifest, number, tally, mut omissions } = restored;
+        let (config, log) = (&node.config, replayed.as_ref().map(|it| it.tally));
+        let written = self.directory.limits();
+        let misfit = Omission::of_capacity(config, written, tally, log.unwrap_or_default());
+        let is_whole = manifest.is_some() && misfit.is_none();
+        self.retention.trust_through(number.saturating_sub((!is_whole).into()));
+        omissions.extend(misfit);
+        if config.cluster.is_some()
+            && log.unwrap_or(tally).items > 0
+            && let Some(why) = node.recovered.rejection(node.clock.now())
+        {
+            let text = format!("a cluster node cannot use the stored data ({why})");
+            omissions.push(Omission { cause: Cause::Unwanted, text });
+        }
+        omissions.iter().try_for_each(|omission| omission.check(config))?;
+        if !omissions.is_empty() {
+            let texts: Vec<_> = omissions.into_iter().map(|omission| omission.text).collect();
+            node.stored.set_aside(config, number, false, &texts.join("; "))?;
+        }
+        replayed.map_or(Ok(()), |replayed| self.resume_journal(node, replayed))
+    }
+}

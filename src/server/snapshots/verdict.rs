@@ -1,0 +1,99 @@
+//! Decides whether a node starts after loading only part of its stored data.
+//!
+//! A node is *durable* if it has a write-ahead log or its policy protects items from eviction. A
+//! durable node refuses to start, unless it is a cluster node whose settings are not at fault. Any
+//! other node sets the files aside and continues.
+
+use crate::server::stored_data::{OVERRIDE, evicts_any_item};
+use ringlane_config::Config;
+use ringlane_metrics::stats::persistence::LoadTally;
+use ringlane_sys::snapshot_directory::DataLimits;
+
+/// Why stored data was not loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// Another release wrote it.
+    Format,
+    /// A file is damaged or missing.
+    Damage,
+    /// A snapshot is too old, or is damaged while the log holds all its changes.
+    Skipped,
+    /// The limits are lower than those with which it was written.
+    LowerLimits,
+    /// There was no room, although the limits are not known to be lower.
+    NoRoom,
+    /// The node is expected to run without it.
+    Unwanted,
+}
+
+/// Stored data that was not loaded.
+#[derive(Debug)]
+pub(super) struct Omission {
+    pub(super) cause: Cause,
+    /// Names the files and the problem.
+    pub(super) text: String,
+}
+
+impl Omission {
+    /// The items that did not fit, given the limits with which they were `written`.
+    pub(super) fn of_capacity(
+        config: &Config,
+        written: Option<DataLimits>,
+        snapshot: LoadTally,
+        log: LoadTally,
+    ) -> Option<Self> {
+        let left_out = snapshot.left_out + log.left_out;
+        let count = left_out + snapshot.evicted + log.evicted;
+        // A full cache evicts during every replay, and then skips changes of the evicted items.
+        let is_eviction = left_out == 0 || snapshot.left_out == 0 && evicts_any_item(config);
+        let mut text = format!(
+            "{count} stored items or changes exceed --memory, --max-item-size or --databases"
+        );
+        let cause = match written {
+            _ if count == 0 => return None,
+            Some(written) if written.max_each(limits(config)) != limits(config) => {
+                let DataLimits { memory_bytes, item_bytes, databases } = written;
+                let mebibytes = memory_bytes.div_ceil(1 << 20);
+                text += &format!(", which were {mebibytes}MiB, {item_bytes} and {databases}");
+                Cause::LowerLimits
+            }
+            Some(_) if is_eviction => return None,
+            None if left_out == 0 => Cause::Unwanted,
+            _ => Cause::NoRoom,
+        };
+        Some(Self { cause, text })
+    }
+
+    /// Checks that the node may start without the data.
+    ///
+    /// # Errors
+    /// A sentence that says what to do.
+    pub(super) fn check(&self, config: &Config) -> Result<(), String> {
+        let (is_alone, protects_items) = (config.cluster.is_none(), !evicts_any_item(config));
+        let is_durable = protects_items || config.journal.is_some();
+        let (refuses, remedy) = match self.cause {
+            Cause::Format => (true, "run the release that wrote it"),
+            Cause::Damage => (is_durable && is_alone, "restore a backup"),
+            Cause::Skipped => (false, "move that snapshot elsewhere"),
+            Cause::LowerLimits => (is_durable, "raise that limit"),
+            Cause::NoRoom => (protects_items && is_alone, "raise that limit"),
+            Cause::Unwanted => return Ok(()),
+        };
+        if config.snapshots.as_ref().is_some_and(|it| it.is_strict) {
+            Err(format!("{}: {remedy}, or start without --snapshot-strict", self.text))
+        } else if refuses && !config.allows_partial_load {
+            Err(format!("{}: {remedy}, {OVERRIDE}", self.text))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The limits in `config` that decide what fits.
+pub(super) fn limits(config: &Config) -> DataLimits {
+    DataLimits {
+        memory_bytes: config.memory_bytes,
+        item_bytes: config.item_bytes_max.into(),
+        databases: config.databases.into(),
+    }
+}

@@ -1,0 +1,96 @@
+//! Warm-restart memory that the node cannot take over whole.
+//!
+//! Memory that is set aside occupies RAM, so the node does that only with `--allow-partial-load`.
+//! Otherwise it refuses to start, unless the items are also on disk or a cache has outlived them.
+
+use std::fs::File;
+
+use super::holder::Holder;
+use super::marks;
+use crate::server::stored_data::{self, OVERRIDE, evicts_any_item};
+use ringlane_config::Config;
+use ringlane_snapshot::{MemoryRefusal, MemoryTerms, RunMark};
+use ringlane_sys::log_directory::has_log;
+use ringlane_sys::mapping;
+
+/// Whether a snapshot or the log holds the items of the process `mark`. If the memory's header is
+/// unreadable, the last process that used those directories is assumed.
+pub(super) fn is_on_disk(config: &Config, mark: Option<RunMark>) -> bool {
+    let Some(last) = marks::read(config).pop() else { return false };
+    let mark = mark.unwrap_or(last);
+    let is_logged = config.journal.as_ref().is_some_and(|it| has_log(&it.directory));
+    marks::has_final_snapshot(config, mark) || is_logged && last == mark
+}
+
+/// What the operator can do about `refusal`; `None` if the memory may be discarded.
+pub(super) fn remedy(config: &Config, refusal: &MemoryRefusal) -> Option<&'static str> {
+    Some(match refusal {
+        MemoryRefusal::Unfinished => return None,
+        MemoryRefusal::Overtaken | MemoryRefusal::TooOld(_) if evicts_any_item(config) => {
+            return None;
+        }
+        MemoryRefusal::Overtaken => "check --snapshot-dir and --log-dir",
+        MemoryRefusal::TooOld(_) => "raise that limit",
+        MemoryRefusal::Damaged => "restore a backup",
+        MemoryRefusal::OtherFormat(_) => "run the release that wrote it",
+        MemoryRefusal::OtherNode => "restore the previous --node-id and cluster settings",
+        MemoryRefusal::OtherTerms => "restore the previous settings and check the clock",
+        MemoryRefusal::NotLevelWithLog => {
+            "start and stop the node once with --snapshot-dir and without --log-dir"
+        }
+    })
+}
+
+/// Whether a conversion from `old` to `new` may lose items other than by ordinary eviction.
+pub(super) fn may_not_fit(config: &Config, old: &MemoryTerms, new: &MemoryTerms) -> bool {
+    // Each core's share is rounded down.
+    let mebibytes = |it: &MemoryTerms| (it.memory_bytes * u64::from(it.cores)).div_ceil(1 << 20);
+    mebibytes(new) < mebibytes(old)
+        || new.item_bytes_max < old.item_bytes_max
+        || new.databases < old.databases
+        || !evicts_any_item(config)
+}
+
+/// Continues without the old memory: empties its `file`, or sets it aside if there is a `remedy`.
+///
+/// # Errors
+/// A sentence that says why the node does not start.
+pub(super) fn give_up(
+    config: &Config,
+    holder: &Holder,
+    file: &File,
+    problem: &str,
+    remedy: Option<&str>,
+) -> Result<(), String> {
+    if let Some(remedy) = remedy {
+        return set_aside(config, holder, problem, remedy);
+    }
+    log::warn!(kind = "memory"; "{} {problem}: skipping the warm restart", holder.name());
+    mapping::empty(file);
+    Ok(())
+}
+
+/// Sets the old memory aside, if that is allowed and possible. `problem` follows its name.
+///
+/// # Errors
+/// A sentence that says why the node does not start.
+pub(super) fn set_aside(
+    config: &Config,
+    holder: &Holder,
+    problem: &str,
+    remedy: &str,
+) -> Result<(), String> {
+    let reason = format!("{} {problem}", holder.name());
+    let Holder::Directory { file, .. } = holder else {
+        return Err(format!("{reason}: {remedy}, or stop the service to discard that memory"));
+    };
+    let room = holder.free_bytes().map(|free| free + holder.unpublished_bytes());
+    if room.is_some_and(|room| room < super::needed_bytes(config)) {
+        return Err(format!("{reason}: {remedy}, or move or remove that file"));
+    }
+    if !config.allows_partial_load {
+        return Err(format!("{reason}: {remedy}, remove that file, {OVERRIDE}"));
+    }
+    let directory = file.parent().expect("the file is in --memory-dir");
+    stored_data::preserve(directory, std::slice::from_ref(file), None, &reason)
+}
