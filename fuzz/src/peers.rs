@@ -12,8 +12,8 @@ use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster::message::{
-    CollectionMessage, Forward, ForwardOutcome, LeaseMessage, Message, Messages, NodeMessage,
-    OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
+    CollectionMessage, Forward, ForwardOutcome, IntentMessage, LeaseMessage, Message, Messages,
+    NodeMessage, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
 };
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
@@ -250,6 +250,14 @@ impl Core {
             }
             if CollectionMessage::is_one(message) {
                 self.operations.push(collections::ticket_of(message));
+                continue;
+            }
+            if IntentMessage::is_one(message) {
+                if let IntentMessage::Inquire { ticket, .. } | IntentMessage::Stage { ticket, .. } =
+                    IntentMessage::read(message).expect("own encoding")
+                {
+                    self.operations.push(ticket);
+                }
                 continue;
             }
             if TransactionMessage::is_one(message) {

@@ -2,6 +2,7 @@
 //! what a cluster does from day to day, and when nodes die, hang, leave and come.
 
 mod admin;
+mod atomicity;
 mod blocking_commands;
 mod collections;
 mod commands;

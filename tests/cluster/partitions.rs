@@ -13,7 +13,7 @@ use ringlane_harness::wait_for;
 
 use crate::counters::Steps;
 use crate::load::{Load, Plan};
-use network::Network;
+pub use network::Network;
 
 const FLAGS: &str = "--replicas 3 --write-quorum 2 --read-quorum 2 --probe-period 300ms \
                      --dead-after 1s --operation-timeout 1s --cluster-insecure -m 64 -t 1";

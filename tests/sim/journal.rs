@@ -31,6 +31,23 @@ impl Journal {
         self.0.rsplit(|entry| matches!(entry, Entry::Clear)).next().expect("there is a last part")
     }
 
+    /// Drops the last `count` entries. As in the real log, a transaction stays or goes as a whole.
+    pub fn tear(&mut self, count: usize) {
+        let version_of = |entry: &Entry| match entry {
+            Entry::Record(_, record) => record.as_ref().map(RecordBuf::version),
+            _ => None,
+        };
+        let mut kept = self.0.len().saturating_sub(count);
+        let is_of_transaction = |at: usize| {
+            let version = self.0.get(at).and_then(version_of);
+            version.is_some() && version == version_of(&self.0[at - 1])
+        };
+        while kept > 0 && is_of_transaction(kept) {
+            kept -= 1;
+        }
+        self.0.truncate(kept);
+    }
+
     pub fn provenance(&self) -> Option<Provenance> {
         self.valid().iter().rev().find_map(|entry| match entry {
             Entry::Mark(provenance) => Some(Provenance::clone(provenance)),

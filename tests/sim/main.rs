@@ -17,6 +17,7 @@
 //! ```
 
 mod agenda;
+mod atomicity;
 mod checks;
 mod collections;
 mod disk;
@@ -40,22 +41,26 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
-/// Runs seeds on all CPUs; panics with the first one that fails.
+/// Runs seeds on all CPUs; panics if one fails. `RINGLANE_SIM_KEEP_GOING=1` lists all that do.
 fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) -> Totals {
     let next = AtomicU64::new(first);
+    let keeps_going = setting("RINGLANE_SIM_KEEP_GOING").is_some();
     let totals = std::sync::Mutex::new(Totals::default());
     let failed = std::sync::Mutex::new(None);
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, |n| n.get()) {
             scope.spawn(|| {
-                while failed.lock().unwrap().is_none() {
+                while keeps_going || failed.lock().unwrap().is_none() {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= first + count {
                         return;
                     }
                     match World::run(seed, options(seed)) {
                         Ok(figures) => totals.lock().unwrap().add(&figures),
-                        Err(why) => *failed.lock().unwrap() = Some((seed, why)),
+                        Err(why) => {
+                            println!("seed {seed}: {why}");
+                            *failed.lock().unwrap() = Some((seed, why));
+                        }
                     }
                 }
             });

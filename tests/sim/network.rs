@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
+use ringlane_cluster::message::{Entry, IntentMessage, Message, TransactionMessage};
 
 /// How the network treats messages.
 pub struct Network {
@@ -84,5 +85,27 @@ impl Network {
         self.heal();
         (self.lost_per_mille, self.duplicated_per_mille) = (0, 0);
         self.delay_max = 2;
+    }
+}
+
+/// A message between two cores, for the trace.
+pub fn describe(bytes: &[u8]) -> String {
+    use TransactionMessage::{Read, Records, Write};
+    let list = |entries| {
+        let show = |it: Entry<'_>| {
+            let record = it.record.map(|record| record.version.0);
+            format!("{} {} {record:?}", it.key.escape_ascii(), it.known.0)
+        };
+        Vec::from_iter(Entry::all(entries).map(show))
+    };
+    match (TransactionMessage::read(bytes), IntentMessage::read(bytes)) {
+        (Ok(Read { promise, entries, .. }), _) => {
+            format!("Promise {promise:?} {:?}", list(entries))
+        }
+        (Ok(Records { entries, .. }), _) => format!("Records {:?}", list(entries)),
+        (Ok(Write { state, entries, .. }), _) => format!("Apply {state:?} {:?}", list(entries)),
+        (_, Ok(IntentMessage::Inquire { entries, .. })) => format!("Inquire {:?}", list(entries)),
+        (_, Ok(message)) => format!("{message:?}"),
+        _ => Message::read(bytes).map_or(format!("kind {}", bytes[0]), |it| format!("{it:?}")),
     }
 }

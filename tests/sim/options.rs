@@ -102,6 +102,8 @@ pub struct Options {
     pub transactions: bool,
     /// Whether they work on collections instead, which takes real shards.
     pub collections: bool,
+    /// Whether they move jobs or amounts between keys, and audit the result.
+    pub transfers: bool,
     /// On which types, and whether elements are so long that commands take several turns.
     pub shapes: &'static [Shape],
     pub long_elements: bool,
@@ -147,6 +149,7 @@ impl Options {
             forgets_early: random.random_range(0..6) == 0,
             transactions: false,
             collections: false,
+            transfers: false,
             shapes: &Shape::ALL[[0..2, 2..4, 0..4][seed as usize / 2 % 3].clone()],
             long_elements: false,
             keeps_memory: seed.is_multiple_of(2),
@@ -200,6 +203,9 @@ pub struct Figures {
     pub collections_copied: u64,
     /// Holds of a tag.
     pub sliced: u64,
+    /// Intents in doubt that committed, and those that did not.
+    pub recovered: u64,
+    pub rolled_back: u64,
     pub crashes: u64,
     /// Those while another node was dead, and replaced.
     pub crashes_beyond: u64,
@@ -248,6 +254,8 @@ impl Figures {
         self.warm_starts += other.warm_starts;
         self.collections_copied += other.collections_copied;
         self.sliced += other.sliced;
+        self.recovered += other.recovered;
+        self.rolled_back += other.rolled_back;
         self.crashes += other.crashes;
         self.crashes_beyond += other.crashes_beyond;
         self.power_cuts += other.power_cuts;

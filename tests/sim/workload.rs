@@ -18,9 +18,10 @@ use crate::node::Answer;
 
 mod collections;
 mod transactions;
+mod transfers;
 
 pub use collections::{Command, Shape, TRANSACTION_BYTES_MAX, numbers_in};
-use transactions::{Counting, Pairs};
+use transactions::Counting;
 
 /// A client's request that has not been answered.
 #[derive(Clone, Debug)]
@@ -35,10 +36,11 @@ pub enum Asked {
     CompareAndStore(String, u64),
     Transaction(Counting),
     Collections(Vec<Command>),
+    Transfer(transfers::Transfer),
 }
 
 /// One client.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Client {
     pub waiting: Option<(Asked, Instant)>,
     pub next_at: Instant,
@@ -63,6 +65,8 @@ pub enum Kind {
     CompareAndSet(u64),
     Delete,
     Increment,
+    /// Rewrites a counter without changing it.
+    AddZero,
     /// On the keys of a number, if the first has this token. The value of its request is its steps.
     Transaction(u32, Option<u64>),
     /// The value is its arguments.
@@ -97,6 +101,7 @@ impl Owned {
                 Operation::Call(Call::new(Function::Transaction, Arguments(&self.value)))
             }
             Kind::Call(function) => Operation::Call(Call::new(function, Arguments(&self.value))),
+            Kind::AddZero => Operation::Arithmetic(Arithmetic::by(0, false)),
             Kind::Delete => Operation::Delete(Delete::default()),
             Kind::Increment => Operation::Arithmetic(Arithmetic {
                 create: Some((1, Deadline::NEVER)),
@@ -113,12 +118,16 @@ pub struct Workload {
     pub clients: Vec<Client>,
     registers: BTreeMap<String, Register>,
     counters: BTreeMap<String, Counter>,
-    pairs: BTreeMap<u32, Pairs>,
     /// Whether clients ask for transactions, and how many of these were performed.
     pub has_transactions: bool,
     pub transactions: u64,
     pub collections: BTreeMap<String, collections::Collection>,
     pub has_collections: bool,
+    has_transfers: bool,
+    /// From this time on clients do not pause, so that the next fault meets many transactions.
+    pub burst_at: Instant,
+    /// For each group of lists that was sent its jobs: whether that was acknowledged.
+    filled: BTreeMap<u32, bool>,
     pub shapes: &'static [Shape],
     pub has_long_elements: bool,
     /// Transactions on them that were refused after they had begun.
@@ -151,11 +160,13 @@ impl Workload {
             clients,
             registers: BTreeMap::new(),
             counters: BTreeMap::new(),
-            pairs: BTreeMap::new(),
             has_transactions: false,
             transactions: 0,
             collections: BTreeMap::new(),
             has_collections: false,
+            has_transfers: false,
+            burst_at: now,
+            filled: BTreeMap::new(),
             shapes: &Shape::ALL,
             has_long_elements: false,
             undone: 0,
@@ -191,8 +202,9 @@ impl Workload {
 
     /// What client `number` asks for next.
     pub fn ask(&mut self, number: usize, now: Instant) -> Owned {
-        if self.has_transactions || self.has_collections {
+        if self.has_transactions || self.has_collections || self.has_transfers {
             let (asked, owned) = match self.has_collections {
+                _ if self.has_transfers => self.ask_for_transfer(),
                 true => self.ask_of_collections(now),
                 false => self.ask_beside_transactions(number, now),
             };
@@ -267,6 +279,10 @@ impl Workload {
             return Ok(());
         }
         self.acknowledged += 1;
+        if self.has_transfers {
+            let next_at = &mut self.clients[number].next_at;
+            *next_at = self.burst_at.clamp(now.after(Duration::from_millis(1)), *next_at);
+        }
         self.check(number, &asked, began, answer, now)
             .map_err(|why| format!("{asked:?}, asked at {}: {why}", began.as_millis() % 1_000_000))
     }
@@ -339,6 +355,7 @@ impl Workload {
             (Asked::Collections(commands), answer) => {
                 self.check_commands(commands, answer, (began, now))
             }
+            (Asked::Transfer(transfer), answer) => self.check_transfer(*transfer, answer),
             (asked, answer) => Err(format!("{asked:?} was answered {answer:?}")),
         }
     }

@@ -11,7 +11,7 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::governor::GovernorEvent;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer};
-use ringlane_cluster::message::{Message, Messages};
+use ringlane_cluster::message::Messages;
 use ringlane_types::call::Function;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
@@ -19,7 +19,7 @@ use ringlane_types::request::{Allowance, Consistency, NEEDS_SLICES, Request};
 use ringlane_types::time::Instant;
 
 use crate::agenda::{Due, Happening};
-use crate::network::Network;
+use crate::network::{Network, describe};
 use crate::node::{Answer, Node, Wants};
 use crate::options::{Figures, Options};
 use crate::workload::{Kind, Workload};
@@ -91,10 +91,13 @@ impl World {
             network.delay_max = 100;
             workload.contend();
         }
+        if options.transfers {
+            workload.transfer();
+        }
         workload.has_transactions = options.transactions;
         (workload.has_collections, workload.databases) = (options.collections, options.databases);
         (workload.shapes, workload.has_long_elements) = (options.shapes, options.long_elements);
-        if options.leases {
+        if options.leases && !options.transfers {
             workload.read_mostly();
         }
         let world = Self {
@@ -149,7 +152,7 @@ impl World {
             match self.differences() {
                 None => {
                     self.gather();
-                    return self.check_collections().and(self.workload.check_pairs());
+                    return self.check_collections();
                 }
                 Some(difference) => why = difference,
             }
@@ -159,6 +162,8 @@ impl World {
 
     fn step(&mut self, end: Instant) -> Result<(), String> {
         let next = self.queue.peek().map(|Reverse(due)| due.at);
+        self.workload.burst_at =
+            self.fault_at.before(Duration::from_millis(4 * self.network.delay_max));
         let client = self.workload.next_at();
         let at = [next, client, Some(self.fault_at), Some(end)].into_iter().flatten().min();
         self.now = at.expect("there is an end").max(self.now);
@@ -246,7 +251,7 @@ impl World {
         let boot = self.nodes[target].boot;
         if self.options.trace && core != NODE_CORE {
             for message in Messages::new(body).flatten() {
-                let shown = format!("{:?}", Message::read(message));
+                let shown = describe(message);
                 self.trace(|| format!("n{at}.{core} -> n{target}.{}: {shown}", to.core));
             }
         }

@@ -38,7 +38,7 @@
 //!
 //! Of a large collection replicas are sent what a write has done to it. One that lacks the version before does a `catch_up`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ use super::hot_keys::HotKeys;
 use super::identity::{Boot, NodeKey};
 use super::link::{Peer, PeerBuffer};
 use super::message::{
-    CollectionMessage, LeaseMessage, Message, NodeMessage, OperationId, TransactionMessage,
+    CollectionMessage, IntentMessage, LeaseMessage, Message, NodeMessage, OperationId,
+    TransactionMessage,
 };
 use super::peers::{BreakerChange, BreakerCounters, Peers};
 use super::promises::Promises;
@@ -74,6 +75,7 @@ mod attempts;
 mod catch_up;
 mod census;
 mod client_ref;
+mod commit;
 mod completion;
 mod congested;
 mod duties;
@@ -84,6 +86,7 @@ mod grants;
 mod handoff;
 mod hedging;
 mod holding;
+mod intents;
 mod key_queue;
 mod leads;
 mod leases;
@@ -99,6 +102,7 @@ mod progress;
 mod range_source;
 mod range_transfer;
 mod reading;
+mod recovery;
 mod replica;
 mod replicas;
 mod report;
@@ -107,6 +111,7 @@ mod serving;
 mod settings;
 mod shared;
 mod spreading;
+mod staging;
 mod stale;
 #[cfg(test)]
 mod tests;
@@ -233,6 +238,8 @@ pub struct Coordinator {
     missed_replica_at: Instant,
     attempts: Attempts,
     promises: Promises,
+    intents: intents::Intents,
+    recoveries: BTreeMap<Point, recovery::Recovery>,
     history: History,
     catch_ups: leads::CatchUps,
     exports: exports::Exports,
@@ -282,6 +289,8 @@ impl Coordinator {
             missed_replica_at: Instant::default(),
             attempts: Attempts::new(settings.hash_secret.clone()),
             promises: Promises::default(),
+            intents: intents::Intents::new(&settings),
+            recoveries: BTreeMap::new(),
             history: History::new(hasher()),
             catch_ups: leads::CatchUps::new(hasher()),
             exports: exports::Exports::default(),
@@ -310,7 +319,7 @@ impl Coordinator {
 
     /// Bytes of keys, requests, responses and former values held by operations in progress.
     pub fn operation_bytes(&self) -> usize {
-        self.operations.held_bytes() + self.holding.bytes()
+        self.operations.held_bytes() + self.holding.bytes() + self.intents.bytes()
     }
 
     /// Bytes of requests that other nodes may forward now. They have a limit of their own, since
@@ -483,6 +492,8 @@ impl Coordinator {
             }
         } else if CollectionMessage::is_one(bytes) {
             self.collection_message(from, bytes, turn);
+        } else if IntentMessage::is_one(bytes) {
+            self.intent_message(from, bytes, turn);
         } else {
             match &Message::read(bytes) {
                 Ok(message) => self.data_message(from, bytes, message, turn),
@@ -530,6 +541,7 @@ impl Coordinator {
         self.run_checks(turn);
         self.look_at_backlogs(turn);
         self.continue_hold(turn);
+        self.run_recoveries(turn);
         self.begin_queued(turn);
         self.hand_over_hints(turn);
         if !self.holding.is_active() {

@@ -106,6 +106,9 @@ impl ReplicaStore for MapStore {
                 std::cmp::Ordering::Greater => {}
             }
         }
+        if record.is_large() {
+            return Merged::Behind;
+        }
         assert!(record.version > flushed, "what was flushed does not return");
         self.put(key, record, now);
         Merged::Stored

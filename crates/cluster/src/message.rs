@@ -24,6 +24,7 @@ use ringlane_types::time::Deadline;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 mod collection;
+mod intent;
 mod lease;
 mod node;
 mod outcome;
@@ -33,10 +34,12 @@ mod transaction;
 mod wait;
 
 pub use collection::CollectionMessage;
+pub use intent::{IntentMessage, KeyReport, ReplicaReport};
+pub(crate) use intent::{put_rows, read_rows};
 pub use lease::LeaseMessage;
 pub use node::NodeMessage;
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
-pub use transaction::{Entry, TransactionMessage};
+pub use transaction::{CommitState, Entry, TransactionMessage};
 pub use wait::{WaitNote, Waiter};
 
 /// An operation in its coordinator's table, to route the answer. Never reused for another.
@@ -308,7 +311,7 @@ impl<'b> Message<'b> {
     #[inline]
     pub fn is_answer(bytes: &[u8]) -> bool {
         let answers = [tag::WRITE_REPLY, tag::READ_REPLY, tag::MERGED, tag::FORWARD_REPLY];
-        let others = [transaction::RECORDS, collection::RECORDS, collection::PIECE];
+        let others = [transaction::RECORDS, collection::RECORDS, collection::PIECE, intent::REPORT];
         bytes.first().is_some_and(|tag| answers.contains(tag) || others.contains(tag))
     }
 

@@ -83,12 +83,26 @@ impl Promises {
     /// # Errors
     /// If another node has been promised a newer version; it is returned, and nothing is promised.
     pub fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
+        self.against(hash, version).map_or(Ok(()), Err)?;
+        self.add(hash, version);
+        Ok(())
+    }
+
+    /// Refuses the writes of all nodes up to `version`. Returns the newest version that it promised.
+    pub(crate) fn fence(&mut self, hash: u64, version: Version) -> Version {
+        // A promise does not bind the node that it is made to, so two different nodes get one.
+        let promised = [1, 2].map(|step| Version(version.0 + step));
+        promised.into_iter().for_each(|version| self.add(hash, version));
+        promised[1]
+    }
+
+    #[inline]
+    fn add(&mut self, hash: u64, version: Version) {
         if self.slots.is_empty() {
             self.slots = vec![Slot::default(); SLOTS];
             self.latest.reserve_exact(LATEST_MAX);
         }
         assert!(self.slots.len() == SLOTS && version != Version::NONE);
-        self.against(hash, version).map_or(Ok(()), Err)?;
         let slot = &mut self.slots[hash as usize % SLOTS];
         let promise = Promise { hash, version, previous: slot.last };
         let at = self.count as usize % LATEST_MAX;
@@ -102,7 +116,6 @@ impl Promises {
                 *oldest = promise;
             }
         }
-        Ok(())
     }
 
     /// A promise that forbids a write under `version`, if one does.

@@ -115,6 +115,11 @@ impl Replication {
         self.replicas > 1 && self.write_quorum + self.read_quorum > self.replicas
     }
 
+    /// How many replicas must hold a write for every read quorum to contain one of them.
+    pub(crate) const fn commit_quorum(self) -> u8 {
+        self.replicas + 1 - self.read_quorum
+    }
+
     /// How many replicas hold every acknowledged write, whatever quorums have been agreed on.
     pub(crate) const fn copies_at_least(self) -> usize {
         self.write_quorum as usize

@@ -42,7 +42,7 @@ pub enum Content<'r> {
 pub enum Form {
     /// A string, or the packed form of a small collection.
     Whole(ValueType),
-    /// Nothing: it stands for a large collection, which is too long for a message.
+    /// Nothing: it stands for a large collection, which is too long for a message, or for an intent.
     Large,
     /// An [`SentAmendment`](crate::amendment::SentAmendment) of a large collection. Stores take such records and show none.
     Amended,
@@ -75,6 +75,13 @@ impl<'r> Record<'r> {
     pub fn live(version: Version, value: &'r [u8], deadline: Deadline) -> Self {
         let (form, value) = (Form::STRING, Value::Whole(value));
         let live = Live { deadline, flags: 0, marks: 0, token: None, form, value };
+        Self { version, content: Content::Live(live) }
+    }
+
+    /// A record that only announces `version`. Its receiver has to ask the sender for the value.
+    pub(crate) fn placeholder(version: Version) -> Self {
+        let (form, value) = (Form::Large, Value::Whole(b""));
+        let live = Live { deadline: Deadline::NEVER, flags: 0, marks: 0, token: None, form, value };
         Self { version, content: Content::Live(live) }
     }
 

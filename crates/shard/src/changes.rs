@@ -16,7 +16,7 @@ use super::item::Head;
 use super::removal::RemovalReason;
 use super::{Shard, StoredRecord};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Databases, Key};
+use ringlane_types::key::{Databases, Key, is_intent};
 use ringlane_types::key_event::{KeyChange, KeyEvent};
 use ringlane_types::program::{Told, is_staging};
 use ringlane_types::request::{Operation, Request, StoreMode};
@@ -297,7 +297,7 @@ impl Shard {
         if self.journal.is_some() {
             self.journal_replica(key, hash, now);
         }
-        if self.feed.is_some() {
+        if self.feed.is_some() && !is_intent(key) {
             let terms = Terms { names_version: false, names_deadline: true };
             self.note_change((key, hash), Cause::Replica, KeyEvent::Set, terms, now);
         }
@@ -307,7 +307,7 @@ impl Shard {
     pub(super) fn note_dropped(&mut self, key: &[u8], hash: KeyHash) {
         self.settle_changes();
         self.journal_drop(key, hash);
-        if let Some(feed) = &mut self.feed {
+        if let Some(feed) = self.feed.as_mut().filter(|_| !is_intent(key)) {
             feed.note(key, hash, Cause::Replica, Becomes::Gone(None));
         }
     }

@@ -25,6 +25,15 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
     if has_brace(key) { tag_in_braces(key) } else { key }
 }
 
+/// The end of the reserved keys under which a cluster node stores its undecided transactions.
+pub const INTENT_SUFFIX: &[u8] = b"\0ringlane-intent";
+
+/// Whether `key` is such a key. It is not listed, announced or replicated.
+#[inline]
+pub fn is_intent(key: &[u8]) -> bool {
+    key.ends_with(INTENT_SUFFIX)
+}
+
 /// Whether a `{` is among the bytes. Nearly no key has one, and most are short.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {

@@ -1,6 +1,6 @@
 //! Transactions that clients and peers ask for, and what peers say about their keys.
 
-use ringlane_cluster::message::Entry;
+use ringlane_cluster::message::{CommitState, Entry, KeyReport, ReplicaReport};
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::key::hash_tag;
 use ringlane_types::transaction::{Link, Role, Seen, TransactionStep};
@@ -49,6 +49,27 @@ impl Core {
         }
     }
 
+    fn intent_message(&self, entries: &[u8], choices: &mut Choices<'_>, out: &mut Vec<u8>) {
+        let (ticket, key) = (choices.pick(&self.operations), a_key(choices));
+        let version = self.version(choices);
+        let message = match choices.byte() % 4 {
+            0 => IntentMessage::Commit { version, key },
+            1 => IntentMessage::Inquire { ticket, entries },
+            2 => IntentMessage::Stage { ticket, piece: (choices.byte() % 3).into(), version, key },
+            _ => {
+                let state = |entry: Entry<'_>| KeyReport { stored: entry.known, decided: version };
+                let report = ReplicaReport {
+                    stamp: self.stamp(choices),
+                    intents: vec![self.version(choices)],
+                    keys: Entry::all(entries).map(state).collect(),
+                    ..ReplicaReport::default()
+                };
+                IntentMessage::Report { ticket, key, report }
+            }
+        };
+        message.write(out);
+    }
+
     pub(super) fn transaction_message(&self, choices: &mut Choices<'_>, out: &mut Vec<u8>) {
         let operation = OperationId(choices.pick(&self.operations));
         let (stamp, version, flag) = (self.stamp(choices), self.version(choices), choices.flag());
@@ -59,11 +80,23 @@ impl Core {
             Entry { key, known, record }.write(&mut entries);
         }
         let entries = &entries;
-        let message = match choices.byte() % 3 {
+        let message = match choices.byte() % 4 {
             0 => TransactionMessage::Read { operation, stamp, promise: version, entries },
             1 => TransactionMessage::Records { operation, is_complete: flag, entries },
+            3 => return self.intent_message(entries, choices, out),
             _ => {
-                TransactionMessage::Write { operation, stamp, version, is_promised: flag, entries }
+                let undecided =
+                    CommitState::Undecided(choices.flag().then(|| self.version(choices)));
+                let state =
+                    choices.pick(&[CommitState::Untracked, undecided, CommitState::Committed]);
+                TransactionMessage::Write {
+                    operation,
+                    stamp,
+                    version,
+                    is_promised: flag,
+                    state,
+                    entries,
+                }
             }
         };
         message.write(out);

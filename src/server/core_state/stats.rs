@@ -90,6 +90,7 @@ impl CoreState {
             hints: hints as u64,
             hint_bytes: hint_bytes as u64,
             oldest_hint: coordinator.oldest_hint(),
+            transactions_in_doubt: coordinator.transactions_in_doubt() as u64,
             operations: coordinator.operations() as u64,
             operation_bytes: coordinator.operation_bytes() as u64,
             link_bytes: self.edge_stats.link_bytes as u64,

@@ -4,14 +4,12 @@
 use std::collections::BTreeMap;
 
 use rand::RngExt;
-use ringlane_types::call::Function;
 use ringlane_types::data::{Data, DataItem};
-use ringlane_types::hash::HashSecret;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::{Role, TransactionOutcome, TransactionStep, answers_in};
+use ringlane_types::transaction::{TransactionOutcome, answers_in};
 
-use super::{Asked, Kind, Owned, Workload};
+use super::{Asked, Owned, Workload};
 use crate::checks::Counter;
 use crate::node::Answer;
 
@@ -158,15 +156,10 @@ impl Workload {
             // Their answers are too long if the collection is, and all is undone.
             commands.extend(vec![Command::Show(commands[0].key().clone()); 4]);
         }
-        let mut owned = commands[0].owned();
-        if count > 1 {
-            (owned.value, owned.kind) = (Vec::new(), Kind::Call(Function::Transaction));
-            for step in commands.iter().map(Command::owned) {
-                let key = step.place(self.databases);
-                let request = step.request(&key, &HashSecret::of_seed(0));
-                TransactionStep { role: Role::Command, request }.write(&mut owned.value);
-            }
-        }
+        let owned = match count {
+            1 => commands[0].owned(),
+            _ => self.transaction(commands.iter().map(Command::owned).collect()),
+        };
         (Asked::Collections(commands), owned)
     }
 

@@ -16,17 +16,6 @@ fn keys_of(number: u32) -> [String; 3] {
     ["a", "b", "c"].map(|name| format!("{{t}}{name}-{number}"))
 }
 
-/// What the transactions on the keys of one number have seen.
-#[derive(Debug, Default)]
-pub struct Pairs {
-    /// The numbers that acknowledged ones have left in both counters.
-    acknowledged: Vec<(u64, u64)>,
-    /// How many were not acknowledged, and not refused either.
-    undecided: u64,
-    /// The most by which the counters have differed.
-    apart: u64,
-}
-
 /// A transaction that has not been answered.
 #[derive(Clone, Debug)]
 pub struct Counting {
@@ -93,7 +82,6 @@ impl Workload {
         for key in [&first, &second] {
             self.counters.entry(key.clone()).or_default().ask(now);
         }
-        self.pairs.entry(number).or_default().undecided += 1;
         let (base, token) = looked.and_then(|(_, base, token)| Some(base).zip(token)).unzip();
         let owned = Owned { key: first, value, kind: Kind::Transaction(number, token) };
         (Asked::Transaction(Counting { number, write, base }), owned)
@@ -108,8 +96,6 @@ impl Workload {
     ) -> Result<(), String> {
         let [first, second, register] = keys_of(number);
         let register = self.registers.get_mut(&register).expect("asked");
-        let pairs = self.pairs.get_mut(&number).expect("asked");
-        pairs.undecided -= 1;
         let Answer::Data(data) = answer else { return Err(format!("it was answered {answer:?}")) };
         let answers = match TransactionOutcome::of(&Response::Data(Data(data))) {
             Some(TransactionOutcome::Performed(answers)) => answers,
@@ -139,23 +125,10 @@ impl Workload {
         if base.is_some_and(|base| base + 1 != pair.0) {
             return Err(format!("it counts to {} though it has watched {base:?}", pair.0));
         }
-        let crosses = |other: &&(u64, u64)| (other.0 < pair.0) != (other.1 < pair.1);
-        if let Some(other) = pairs.acknowledged.iter().find(crosses) {
-            return Err(format!("{pair:?} comes both before and after {other:?}"));
+        if pair.0 != pair.1 {
+            return Err(format!("the counters differ: {pair:?}"));
         }
-        pairs.acknowledged.push(pair);
-        pairs.apart = pairs.apart.max(pair.0.abs_diff(pair.1));
         self.transactions += 1;
         Ok(())
-    }
-
-    /// Only a transaction whose outcome is unknown may have left a part of itself.
-    pub fn check_pairs(&self) -> Result<(), String> {
-        match self.pairs.values().find(|pairs| pairs.apart > pairs.undecided) {
-            Some(Pairs { apart, undecided, .. }) => {
-                Err(format!("counters were {apart} apart after {undecided} unknown outcomes"))
-            }
-            None => Ok(()),
-        }
     }
 }

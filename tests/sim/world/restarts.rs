@@ -43,9 +43,7 @@ impl World {
         }
         for journal in self.nodes[at].cores.iter_mut().flat_map(|core| &mut core.store.journal) {
             let lost_max = [0, 5, journal.0.len()][self.random.random_range(0..3)];
-            journal
-                .0
-                .truncate(journal.0.len().saturating_sub(self.random.random_range(0..=lost_max)));
+            journal.tear(self.random.random_range(0..=lost_max));
         }
     }
 

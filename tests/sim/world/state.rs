@@ -70,7 +70,7 @@ impl World {
                 if count > 0 {
                     return Some(format!("{} keeps {count} hints", node.id));
                 }
-                if core.coordinator.operations() > 0 {
+                if core.coordinator.operations() + core.coordinator.transactions_in_doubt() > 0 {
                     return Some(format!("{} has operations under way", node.id));
                 }
             }
@@ -144,6 +144,8 @@ impl World {
             self.figures.retries += counters.write_retries;
             self.figures.collections_copied += counters.collections_copied;
             self.figures.sliced += counters.sliced;
+            self.figures.recovered += counters.transactions_recovered;
+            self.figures.rolled_back += counters.transactions_rolled_back;
             self.figures.filled += counters.filled_records;
             self.figures.forwarded += counters.forwarded;
             self.figures.hedged += counters.hedged;

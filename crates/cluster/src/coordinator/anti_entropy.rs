@@ -26,7 +26,7 @@ use super::shared::Shared;
 use super::topology::Topology;
 use super::{Effects, Timer, Turn};
 use ringlane_ring::Point;
-use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::key::{Key, KeyBuf, is_intent};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -425,7 +425,7 @@ fn add_up<S: ReplicaStore, O: Effects>(
 
 /// The point of a key that both sides of a round hold; `None` for others.
 fn common_point(scope: &Scope, key: Key<'_>, topology: &Topology) -> Option<Point> {
-    if topology.peer(scope.with.node, key)? != scope.with {
+    if topology.peer(scope.with.node, key)? != scope.with || is_intent(key.bytes) {
         return None;
     }
     let view = topology.view()?;

@@ -15,12 +15,12 @@
 use std::time::Duration;
 
 use super::super::link::Peer;
-use super::super::message::{CollectionMessage, Message};
-use super::super::record::Record;
+use super::super::message::{CollectionMessage, IntentMessage, Message};
+use super::super::record::{Record, RecordBuf};
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
 use super::duties::Duties;
-use super::leads::{ASK_AGAIN_AFTER, CatchUp, Lead, PATIENCE, RUNNING_MAX, URGENT_MAX};
+use super::leads::{ASK_AGAIN_AFTER, CatchUp, Lead, PATIENCE, RUNNING_MAX, StagedCopy, URGENT_MAX};
 use super::operation::Operation;
 use super::phase::Phase;
 use super::range_transfer::Arrival;
@@ -55,7 +55,7 @@ impl Coordinator {
     ) {
         let message = match CollectionMessage::read(bytes) {
             Ok(CollectionMessage::Want { ticket, piece, held, key }) => {
-                return self.send_wanted((from, ticket), piece, (key, held), turn);
+                return self.send_wanted((from, ticket), piece, (key, held), bytes, turn);
             }
             Ok(message) => message,
             Err(_) => return self.counters.malformed += 1,
@@ -97,7 +97,7 @@ impl Coordinator {
             return Next::Rest;
         }
         if turn.held_version(key) >= record.version {
-            catch_up.needs_whole = false;
+            (catch_up.needs_whole, catch_up.stages) = (false, None);
             return Next::Anew;
         }
         let Some(import) = turn.store.import(key, catch_up.import, content, turn.now) else {
@@ -109,6 +109,13 @@ impl Coordinator {
         }
         catch_up.needs_whole = false;
         self.counters.collections_copied += 1;
+        if catch_up.stages.is_some() {
+            let (key, record) = (key.into(), RecordBuf::copied(record));
+            let until = turn.now.after(self.settings.retention.operation);
+            self.catch_ups.staged.push(StagedCopy { key, import, record, until });
+            catch_up.import = None;
+            return Next::Done;
+        }
         match turn.store.merge_imported(key, import, record, turn.now) {
             Merged::Stored | Merged::Same => Next::Anew,
             // It is flushed here, which the source does not know yet.
@@ -160,10 +167,16 @@ impl Coordinator {
             (catch_up.ticket, catch_up.piece) = (0, 0);
         }
         let is_over = matches!(next, Next::Done | Next::Rest);
+        // A staged copy is not stored yet, so it completes no hint and no range transfer.
+        let is_stored = is_over && catch_up.stages.is_none();
+        if !matches!(next, Next::Piece) {
+            self.wake_recovery(key.get());
+        }
         if !is_over {
             self.ask_source(&mut catch_up, turn);
             self.catch_ups.running.push(catch_up);
-        } else if lead.hint != 0
+        } else if is_stored
+            && lead.hint != 0
             && let Some(out) = turn.effects.buffer_for(lead.source)
         {
             Message::Merged { ticket: lead.hint }.write(out);
@@ -177,7 +190,7 @@ impl Coordinator {
             resting.push_back((key.clone(), turn.now.after(REST)));
         }
         let Duties { transfers, mut shared, .. } = self.duties();
-        let arrival = Arrival { key: key.get(), bytes, ended: is_over.then_some(lead) };
+        let arrival = Arrival { key: key.get(), bytes, ended: is_stored.then_some(lead) };
         transfers.on_arrival(arrival, &mut shared, turn);
         if lead.is_urgent && !matches!(next, Next::Piece) {
             let waits = |operation: &Operation| {
@@ -202,7 +215,11 @@ impl Coordinator {
         let (key, CatchUp { ticket, piece, .. }) = (catch_up.key.get(), &*catch_up);
         let held = if catch_up.needs_whole { Version::NONE } else { turn.held_version(key) };
         if let Some(out) = turn.effects.buffer_for(catch_up.lead.source) {
-            CollectionMessage::Want { ticket: *ticket, piece: *piece, held, key }.write(out);
+            let (ticket, piece) = (*ticket, *piece);
+            match catch_up.stages {
+                None => CollectionMessage::Want { ticket, piece, held, key }.write(out),
+                Some(version) => IntentMessage::Stage { ticket, piece, version, key }.write(out),
+            }
         }
     }
 
@@ -229,7 +246,8 @@ impl Coordinator {
         }
         let mut running = std::mem::take(&mut self.catch_ups.running);
         running.iter_mut().filter(|it| it.due <= now).for_each(|it| self.ask_source(it, turn));
-        let due = running.iter().map(|it| it.due).chain(self.end_idle_exports(turn)).min();
+        let due = running.iter().map(|it| it.due).chain(self.end_idle_exports(turn));
+        let due = due.chain(self.expire_staged(turn)).min();
         self.catch_ups.running = running;
         self.timers.set(Timer::CatchUps, due);
     }

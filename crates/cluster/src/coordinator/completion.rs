@@ -46,6 +46,10 @@ impl Coordinator {
             Phase::Writing(_) => return self.give_up_write(operation, turn),
             Phase::Performing => unreachable!("only its slices act on it"),
             Phase::Fetching(fetch) => fetch.needed(),
+            // An intent has kept this node's own record from counting.
+            Phase::Reading(read) if read.replicas.answered() >= read.needed().into() => {
+                return Step::End(Ending::Short { needed: read.needed, reached: read.needed - 1 });
+            }
             Phase::Reading(read) => read.needed(),
             Phase::Waiting | Phase::Queued => self.needed(task.asked.kind, task.asked.consistency),
         };

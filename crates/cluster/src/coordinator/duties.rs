@@ -24,6 +24,7 @@ impl Coordinator {
                 settings: &self.settings,
                 topology: &mut self.topology,
                 attempts: &mut self.attempts,
+                intents: &self.intents,
                 catch_ups: &mut self.catch_ups,
                 clock: &mut self.clock,
                 timers: &mut self.timers,

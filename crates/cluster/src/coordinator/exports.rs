@@ -5,6 +5,7 @@ use super::super::message::CollectionMessage;
 use super::super::record::{Record, RecordBuf};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
+use super::commit::Clearance;
 use super::leads::PATIENCE;
 use super::{Coordinator, Effects, Timer, Turn};
 use ringlane_types::key::{Key, KeyBuf};
@@ -50,23 +51,69 @@ impl Coordinator {
         self.history.add(key, record, self.settings.operation_bytes_max / part);
     }
 
-    /// Answers a core that holds version `held` of `key`, or all before `piece` of a copy.
+    /// Sends a further piece of an export. False if the request is the first of its ticket.
+    fn continue_export<S: ReplicaStore, O: Effects>(
+        &mut self,
+        asker: Asker,
+        piece: u32,
+        key: Key<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let is_replaced =
+            |it: &mut Export| it.asker.0 == asker.0 && it.asker.1 < asker.1 && it.key.get() == key;
+        let replaced = self.exports.running.extract_if(.., is_replaced);
+        replaced.for_each(|export| turn.store.abandon(export.number));
+        match self.exports.running.iter().position(|it| it.asker == asker) {
+            Some(at) => self.send_piece(at, piece, turn),
+            None if piece > 0 => send_records(asker, true, b"", turn),
+            None => return false,
+        }
+        true
+    }
+
+    /// Sends a piece of exactly `version` of a large collection, for a replica to stage.
+    pub(super) fn send_staged<S: ReplicaStore, O: Effects>(
+        &mut self,
+        asker: Asker,
+        piece: u32,
+        key: Key<'_>,
+        version: Version,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if self.continue_export(asker, piece, key, turn) {
+            return;
+        }
+        let record = self.attempts.replicate(key, turn.store, turn.now);
+        match record.filter(|record| record.version == version && record.is_large()) {
+            Some(record) => self.begin_export(asker, key, RecordBuf::copied(&record), turn),
+            None => send_records(asker, false, b"", turn),
+        }
+    }
+
+    /// Replies to the `message` of a core that holds version `held` of `key`, or all before `piece`
+    /// of a copy.
     pub(super) fn send_wanted<S: ReplicaStore, O: Effects>(
         &mut self,
         asker: Asker,
         piece: u32,
         (key, held): (Key<'_>, Version),
+        message: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        let is_replaced =
-            |it: &mut Export| it.asker.0 == asker.0 && it.asker.1 < asker.1 && it.key.get() == key;
-        let replaced = self.exports.running.extract_if(.., is_replaced);
-        replaced.for_each(|export| turn.store.abandon(export.number));
-        if let Some(at) = self.exports.running.iter().position(|it| it.asker == asker) {
-            return self.send_piece(at, piece, turn);
+        if self.continue_export(asker, piece, key, turn) {
+            return;
         }
-        if piece > 0 {
-            return send_records(asker, true, b"", turn);
+        // The amendments before an intent are sent at once: the intent may need them to commit.
+        let (point, stored) = (self.point_of(key), turn.held_version(key));
+        let has_decided_part = held != Version::NONE
+            && turn.held(key).is_some_and(|it| it.is_large)
+            && self.is_undecided(point, stored)
+            && (self.history.between(key, held, stored).and_then(|mut all| all.next()))
+                .is_some_and(|first| !self.is_undecided(point, first.version));
+        if !has_decided_part
+            && self.clear_message(asker.0, message, [(key, held)], turn) != Clearance::Proceed
+        {
+            return;
         }
         let record = self.attempts.disclose(key, turn.store, turn.now);
         let (mut records, mut has_more) = (Vec::new(), false);
@@ -88,6 +135,7 @@ impl Coordinator {
                     // As a short message it is not overtaken by the writes that follow it.
                     let bytes = records.len() + amendment.value_bytes();
                     has_more = count == AMENDMENTS_MAX
+                        || self.is_undecided(point, amendment.version)
                         || count > 0 && bytes > self.settings.long_bytes * 7 / 8;
                     if has_more {
                         break;

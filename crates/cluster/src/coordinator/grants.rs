@@ -154,7 +154,7 @@ impl Coordinator {
         let until = turn.effects.present_time(turn.now).after(duration + MARGIN);
         let record = self.attempts.disclose(key, turn.store, turn.now);
         let record = record.unwrap_or(Record::deleted(Version::NONE));
-        if fits_a_lease(key, &record)
+        if fits_a_lease(key, &self.intents.redact(key, record))
             && let Some(out) = turn.effects.request_buffer(holder, record.value_bytes()).open()
             && self.grants.add(key, holder, until, turn.now)
         {

@@ -9,6 +9,7 @@ use super::super::link::Peer;
 use super::super::message::Message;
 use super::super::store::ReplicaStore;
 use super::operation::Task;
+use super::transaction_keys::Decision;
 use super::{Coordinator, Effects, Timer, Turn};
 use ringlane_types::key::Key;
 
@@ -25,6 +26,7 @@ impl Coordinator {
     ) {
         // A hint is sent whatever happens to the write meanwhile.
         if let Some(record) = self.attempts.disclose(key, turn.store, turn.now) {
+            let record = self.intents.redact(key, record);
             assert!(node != self.topology.me, "this node has what it writes");
             self.change_hints(turn.now, |hints, _| hints.keep(node, key, &record, turn.now));
             let wait = match self.topology.peers.is_present(node) {
@@ -44,7 +46,10 @@ impl Coordinator {
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) {
-        task.written_keys().for_each(|key| self.keep_hint(node, key, turn));
+        // Recovery keeps the hints of an intent that it commits.
+        if matches!(task.decision(), Decision::Unneeded | Decision::Committed) {
+            task.written_keys().for_each(|key| self.keep_hint(node, key, turn));
+        }
     }
 
     /// Delivers the hints of nodes that are back, and drops those that are too old.

@@ -15,7 +15,8 @@ use std::collections::VecDeque;
 use super::super::identity::NodeKey;
 use super::super::link::Peer;
 use super::super::message::{
-    CollectionMessage, Entry, LeaseMessage, Message, NodeMessage, OperationId, TransactionMessage,
+    CollectionMessage, Entry, IntentMessage, LeaseMessage, Message, NodeMessage, OperationId,
+    TransactionMessage,
 };
 use super::super::store::ReplicaStore;
 use super::operation::{Operation, Progress, Step, Task};
@@ -223,6 +224,8 @@ impl Coordinator {
             }
         } else if CollectionMessage::is_one(bytes) {
             true
+        } else if IntentMessage::is_one(bytes) {
+            !matches!(IntentMessage::read(bytes), Ok(IntentMessage::Commit { key, .. }) if !is_held(key))
         } else {
             use Message::*;
             match Message::read(bytes) {

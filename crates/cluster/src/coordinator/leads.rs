@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::super::key_map::KeyMap;
 use super::super::link::Peer;
+use super::super::record::RecordBuf;
 use super::super::version::Version;
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
@@ -56,14 +57,32 @@ pub(super) struct CatchUp {
     pub import: Option<u64>,
     /// Amendments are of no use to the record here.
     pub needs_whole: bool,
+    /// The version of an undecided transaction, if the copy is staged for it.
+    pub stages: Option<Version>,
     pub due: Instant,
     pub heard_at: Instant,
+}
+
+/// A complete import that waits for its transaction. It takes item memory.
+#[derive(Debug)]
+pub(super) struct StagedCopy {
+    pub key: KeyBuf,
+    pub import: u64,
+    pub record: RecordBuf,
+    pub until: Instant,
+}
+
+impl StagedCopy {
+    pub(super) fn is_of(&self, key: Key<'_>, version: Version) -> bool {
+        self.record.version() == version && self.key.get() == key
+    }
 }
 
 /// The catch-ups of one core.
 #[derive(Debug)]
 pub(super) struct CatchUps {
     pub running: Vec<CatchUp>,
+    pub staged: Vec<StagedCopy>,
     pub waiting: KeyMap<Lead>,
     pub order: VecDeque<KeyBuf>,
     /// Keys that are left alone, and until when.
@@ -73,7 +92,7 @@ pub(super) struct CatchUps {
 impl CatchUps {
     pub(super) fn new(hasher: ahash::RandomState) -> Self {
         let (waiting, order) = (KeyMap::new(hasher), VecDeque::new());
-        Self { running: Vec::new(), waiting, order, resting: VecDeque::new() }
+        Self { running: Vec::new(), staged: Vec::new(), waiting, order, resting: VecDeque::new() }
     }
 
     /// Whether a newer version of `key` is on its way.
@@ -109,6 +128,7 @@ impl CatchUps {
                 piece: 0,
                 import: None,
                 needs_whole: false,
+                stages: None,
                 due: now,
                 heard_at: now,
             });

@@ -163,6 +163,7 @@ impl Coordinator {
             || others.clone().count() + usize::from(is_replica) < members.len()
             || self.topology.pending_transfer(point, 0).is_some()
             || self.holding.holds(point)
+            || self.intents.tag(point).is_some()
         {
             return;
         }

@@ -41,6 +41,7 @@ impl Coordinator {
             GovernorNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
             GovernorNotice::Redundant => {
                 self.settle_hold(turn);
+                self.drop_intents(turn);
                 turn.store.clear();
                 self.vouched = Vouched::default();
             }
@@ -74,6 +75,7 @@ impl Coordinator {
         self.leases.end_all();
         self.grants.on_view();
         topology.set_view(view);
+        self.restart_recoveries();
         let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
         anti_entropy.stop(&mut shared);
         transfers.on_view(&mut shared, turn);
@@ -111,6 +113,7 @@ impl Coordinator {
         match event {
             LinkEvent::Up { peer, facts } => {
                 if self.topology.meet(peer.node, facts) == Meeting::Restarted {
+                    self.intents.drop_messages_of(peer.node);
                     self.holding.forget(peer.node);
                     self.no_room_any_more(|waited_for| waited_for.node == peer.node);
                     self.topology.peers.link(peer.node, false, turn.now);
@@ -125,6 +128,7 @@ impl Coordinator {
                 let Some(left) = self.topology.link_down(peer.node, boot) else { return };
                 self.no_room_any_more(|waited_for| waited_for == peer);
                 if left == 0 {
+                    self.intents.drop_messages_of(peer.node);
                     self.holding.forget(peer.node);
                     self.topology.peers.link(peer.node, false, turn.now);
                 }

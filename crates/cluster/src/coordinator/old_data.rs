@@ -33,6 +33,7 @@ impl Coordinator {
         }
         turn.store.hold_tombstones(Some(turn.now));
         self.vouched.provenance = Some(Arc::new(provenance.clone()));
+        self.load_intents(turn);
     }
 
     /// What is to be saved with the records of a store that lacks tombstones before `horizon`. `None` if this node

@@ -10,7 +10,7 @@ use super::super::record::RecordBuf;
 use super::super::version::Version;
 use super::ClientRef;
 use super::phase::Phase;
-use super::transaction_keys::Transaction;
+use super::transaction_keys::{Decision, Transaction};
 use ringlane_ring::Point;
 use ringlane_types::call::Function;
 use ringlane_types::codec;
@@ -141,6 +141,8 @@ pub(super) struct Task {
     pub answered: bool,
     /// It is listed among those that wait for a hold.
     pub is_parked: bool,
+    /// It has changed nothing on top of an intent, so it must run again after the decision.
+    pub needs_decided_keys: bool,
     /// The newest version issued for it. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
@@ -171,6 +173,7 @@ impl Task {
             asked,
             answered: false,
             is_parked: false,
+            needs_decided_keys: false,
             version: Version::NONE,
             versioning: Versioning::Open,
             counted: None,
@@ -190,6 +193,18 @@ impl Task {
         let Some(steps) = steps_of(&request.operation) else { return true };
         self.transaction = Transaction::of(request, steps, pinned);
         self.transaction.is_some()
+    }
+
+    /// The state of its intent.
+    #[inline]
+    pub(super) fn decision(&self) -> Decision {
+        self.transaction.as_ref().map_or(Decision::Unneeded, |it| it.decision)
+    }
+
+    /// Prepares a request whose intent has aborted to be executed again.
+    pub(super) fn forget_intent(&mut self) {
+        self.transaction.take_if(|transaction| transaction.is_single_write);
+        self.transaction.iter_mut().for_each(|it| it.decision = Decision::Unneeded);
     }
 
     /// Its key, or all keys of a transaction.
@@ -352,6 +367,13 @@ impl Operation {
     pub(super) fn renew(&mut self, id: OperationId, asked: Asked) {
         self.task = Task::new(id, asked, self.task.take_buffers());
         self.phase = Phase::Waiting;
+    }
+
+    /// Records the outcome of its intent, if that has `version` and is still undecided.
+    pub(super) fn decide(&mut self, version: Version, decision: Decision) {
+        if self.task.version == version && self.task.decision() == Decision::Pending {
+            self.task.transaction.as_mut().expect("it has an intent").decision = decision;
+        }
     }
 
     /// Whether it waits for something from `node`.

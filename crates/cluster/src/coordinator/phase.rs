@@ -210,6 +210,11 @@ impl Write {
         self.count(Ack::Applied)
     }
 
+    /// Whether a replica has refused it for another write.
+    pub(super) fn has_conflicts(&self) -> bool {
+        self.count(Ack::Conflict) > 0
+    }
+
     fn count(&self, ack: Ack) -> usize {
         self.replicas.count(|state| *state == State::Answered(ack))
     }

@@ -102,6 +102,9 @@ impl Coordinator {
     /// until its deadline ends without an attempt: otherwise each of many requests for one silent
     /// replica would make the next one wait for a whole timeout.
     pub(super) fn begin_queued<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        while self.intents.has_woken() {
+            self.resume_woken(turn);
+        }
         while let Some(id) = self.key_queues.take_ready() {
             let operation = self.operations.lend(id).expect("it waits until it is its turn");
             assert!(matches!(operation.phase, Phase::Queued), "it has not been started");
@@ -153,6 +156,7 @@ impl Coordinator {
         node: NodeKey,
         turn: &mut Turn<'_, S, O>,
     ) {
+        self.doubt_all(|intent| intent.coordinator == node && intent.operation.is_none());
         self.recheck(|operation| operation.waits_for(node), turn);
     }
 

@@ -7,7 +7,7 @@ use super::newest::Divisions;
 use super::range_transfer::PULL_BYTES;
 use super::shared::Shared;
 use super::{Effects, Turn};
-use ringlane_types::key::Key;
+use ringlane_types::key::{Key, is_intent};
 use ringlane_types::time::Instant;
 
 /// Records examined for one answer, wanted or not.
@@ -50,7 +50,11 @@ impl RangeSource {
         let Some(facts) = shared.topology.facts(from.node) else { return };
         let is_outlived =
             shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon());
-        if placement.view.epoch() < epoch || incomplete || is_outlived {
+        if placement.view.epoch() < epoch
+            || incomplete
+            || is_outlived
+            || shared.intents.has_dropped_keys()
+        {
             return;
         }
         let is_exchange = shared.topology.restored_with(epoch, shared.topology.me).is_some()
@@ -62,7 +66,7 @@ impl RangeSource {
         let boot = facts.boot;
         let wants = |key: Key<'_>| {
             let placed = shared.topology.placed_as(key);
-            if facts.core_of(placed) != from.core {
+            if facts.core_of(placed) != from.core || is_intent(key.bytes) {
                 return false;
             }
             let point = placement.view.ring().point_of(placed);
@@ -92,6 +96,7 @@ impl RangeSource {
                 if position.shows(scanned.used) && wants(scanned.key) {
                     wanted += 1;
                     let Scanned { key, record, .. } = scanned;
+                    let record = shared.intents.redact(key, record);
                     Message::Merge { ticket: 0, key, record }.write(&mut merges);
                 }
             });

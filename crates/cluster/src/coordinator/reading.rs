@@ -171,6 +171,9 @@ impl Coordinator {
         let promised_since =
             guarded && self.promise_against(task.key.get(), read.promise).is_some();
         let transaction = task.transaction.as_deref();
+        if !self.intents.is_empty() && self.waits_for_intents(task, turn) {
+            return Step::Wait;
+        }
         if read.is_outdated(held) || promised_since {
             return Step::Read;
         }

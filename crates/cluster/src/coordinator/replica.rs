@@ -5,6 +5,7 @@ use super::super::message::{Message, NodeMessage, OperationId, ReadOutcome, Writ
 use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
+use super::commit::Clearance;
 use super::duties::Duties;
 use super::leads::Lead;
 use super::range_source::Wanted;
@@ -30,7 +31,7 @@ impl Coordinator {
                     && (matches!(message, Message::Write { .. })
                         || !self.waits_for_room(from, key, bytes, turn))
                 {
-                    self.act(from, message, turn);
+                    self.act(from, bytes, message, turn);
                 }
             }
             Message::Fetch { epoch, .. }
@@ -47,7 +48,7 @@ impl Coordinator {
                 } else if !self.waits_for_fetch(from, key, bytes, turn)
                     && !self.waits_for_room(from, key, bytes, turn)
                 {
-                    self.act(from, message, turn);
+                    self.act(from, bytes, message, turn);
                 }
             }
             Message::Merge { ticket, key, record } => {
@@ -127,7 +128,7 @@ impl Coordinator {
             _ => None,
         };
         if stamp.is_none_or(|stamp| self.is_in_view(from, stamp, bytes, turn)) {
-            self.act(from, &message, turn);
+            self.act(from, bytes, &message, turn);
         }
     }
 
@@ -135,9 +136,13 @@ impl Coordinator {
     fn act<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
+        bytes: &[u8],
         message: &Message<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
+        if !self.intents.is_empty() && self.meets_intent(from, bytes, message, turn) {
+            return;
+        }
         let view = self.view().expect("without a view nothing is performed");
         match *message {
             Message::Write { stamp, .. } | Message::Read { stamp, .. } => {
@@ -164,6 +169,29 @@ impl Coordinator {
             }
             _ => unreachable!("only these ask about a record"),
         }
+    }
+
+    /// Queues or refuses a message that depends on an undecided record.
+    #[cold]
+    fn meets_intent<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let asked = match *message {
+            Message::Read { key, known, .. } => (key, known),
+            Message::Fetch { key, .. } => (key, Version::NONE),
+            // The reply to a write discloses no record.
+            Message::Write { key, .. } => (key, Version(u64::MAX)),
+            _ => unreachable!("only these ask about a record"),
+        };
+        let clearance = self.clear_message(from, bytes, [asked], turn);
+        if clearance == Clearance::Refuse {
+            self.reply_not_ready(from, bytes, turn);
+        }
+        clearance != Clearance::Proceed
     }
 
     /// Whether this core is in the view that a message is stamped with; if not, it answers so.

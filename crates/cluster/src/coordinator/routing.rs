@@ -117,7 +117,11 @@ impl Coordinator {
         }
         let several = replication.replicas() > 1;
         if several && (kind == Kind::Change || !replication.writes_meet()) {
-            let needed = reads.max(replication.read_quorum());
+            let mut needed = reads.max(replication.read_quorum());
+            if self.is_atomic(task) {
+                // A commit quorum must have the records that the transaction replaces.
+                needed = needed.max(replication.commit_quorum());
+            }
             return self.begin_read(operation, members, needed, turn);
         }
         self.perform(operation, members, turn)

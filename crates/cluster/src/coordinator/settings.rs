@@ -156,6 +156,10 @@ pub struct CoordinatorCounters {
     pub compared_records: u64,
     /// Transactions, and messages about their keys, that took several turns.
     pub sliced: u64,
+    /// Transactions in doubt that recovery has committed.
+    pub transactions_recovered: u64,
+    /// Transactions in doubt whose records recovery has replaced.
+    pub transactions_rolled_back: u64,
     /// Large collections that were received whole.
     pub collections_copied: u64,
     /// Bytes of their pieces, and of amendments that had been missed.

@@ -9,6 +9,7 @@ use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::VersionClock;
 use super::attempts::Attempts;
+use super::intents::Intents;
 use super::leads::{CatchUps, Lead};
 use super::topology::Topology;
 use super::{CoordinatorCounters, CoordinatorSettings, Effects, Timer, Timers, Turn};
@@ -20,6 +21,7 @@ pub(super) struct Shared<'c> {
     pub settings: &'c CoordinatorSettings,
     pub topology: &'c mut Topology,
     pub attempts: &'c mut Attempts,
+    pub intents: &'c Intents,
     pub catch_ups: &'c mut CatchUps,
     pub clock: &'c mut VersionClock,
     pub timers: &'c mut Timers,
@@ -37,6 +39,7 @@ impl Shared<'_> {
         let to = self.topology.peer(node, key);
         let record = self.attempts.disclose(key, turn.store, turn.now);
         let (Some(to), Some(record)) = (to, record) else { return false };
+        let record = self.intents.redact(key, record);
         let Some(out) = turn.effects.request_buffer(to, record.value_bytes()).open() else {
             return false;
         };

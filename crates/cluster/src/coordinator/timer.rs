@@ -21,6 +21,8 @@ pub(super) enum Timer {
     Backlogs,
     /// A transaction has further slices, or something has waited for one.
     Slices,
+    /// An intent is in doubt, or its recovery continues.
+    Recovery,
     /// Hints are to be sent, or will be too old.
     Hints,
 }

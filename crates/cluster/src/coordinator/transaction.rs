@@ -5,12 +5,11 @@
 //! resulting records or none (`replica`). So transactions and single writes are in the order of their versions.
 //! Either side takes several turns if need be, in which nothing else sees the keys (`holding`).
 //!
-//! Hints, repairs and range transfers know single keys only. That is harmless once a transaction is acknowledged, as
-//! a write quorum has all of it. One whose outcome is unknown is completed by hints; if its coordinator dies first,
-//! a part of it may stay. Refused: intents that readers must resolve, which would cost every read.
+//! Hints, repairs and range transfers carry single keys, so they wait for the `commit`.
 
 use super::super::link::Peer;
 use super::super::message::{Entry, OperationId};
+use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore, SliceMark};
 use super::super::version::Version;
 use super::leads::Lead;
@@ -19,6 +18,7 @@ use super::phase::Phase;
 use super::replicas::State;
 use super::transaction_keys::{KeyState, Transaction};
 use super::{Coordinator, Effects, Members, Turn};
+use ringlane_ring::REPLICAS_MAX;
 
 mod performing;
 mod replica;
@@ -28,6 +28,9 @@ mod work;
 pub(super) use replica::ReplicaWork;
 pub(super) use stages::Run;
 pub(super) use work::Pace;
+
+/// A replica that still lacks a small record after this many repairs has no memory for it.
+const REPAIRS_MAX: u8 = 4;
 
 impl Coordinator {
     /// Most bytes of a transaction's requests.
@@ -48,14 +51,27 @@ impl Coordinator {
             let Operation { task, phase: Phase::Reading(read) } = operation else {
                 return Step::Wait;
             };
+            let is_atomic = this.is_atomic(task);
             let is_awaited = id == task.round_id() && read.replicas.has_asked(from.node);
             let Some(transaction) = task.transaction.as_mut().filter(|_| is_awaited) else {
                 return Step::Wait;
             };
-            let mut is_behind = false;
-            let are_taken = Entry::all(entries).all(|Entry { key, record, .. }| {
-                let Some((state, record)) = transaction.state_of(key).zip(record) else {
-                    return false;
+            let (mut is_behind, mut is_stale) = (false, false);
+            let is_patient = transaction.repairs < REPAIRS_MAX;
+            let are_taken = Entry::all(entries).all(|Entry { key, known, record }| {
+                let Some(state) = transaction.state_of(key) else { return false };
+                let Some(record) = record else {
+                    let is_needed = |own: Record<'_>| {
+                        let is_live = own.visible(turn.now).is_some();
+                        own.version > known
+                            && !this.is_undecided(task.asked.point, own.version)
+                            && (known != Version::NONE || own.is_large() || is_live && is_patient)
+                    };
+                    if is_atomic && turn.store.read(key, turn.now).is_some_and(is_needed) {
+                        is_stale = true;
+                        this.duties().shared.send_record(from.node, key, turn);
+                    }
+                    return true;
                 };
                 let lead = Lead::urgent(from, record.version);
                 match this.duties().shared.merge(key, &record, lead, turn) {
@@ -69,6 +85,17 @@ impl Coordinator {
                 // It is asked again when the collections are here.
                 read.replicas.on_reply(from.node, State::Unasked);
                 return Step::Wait;
+            }
+            if are_taken && is_stale {
+                // The promise counts only once the replica could restore the keys after an abort.
+                read.replicas.on_reply(from.node, State::Unasked);
+                transaction.repairs = transaction.repairs.saturating_add(1);
+                let is_first = transaction.repairs == 1;
+                return if is_first {
+                    this.read(operation, REPLICAS_MAX, turn)
+                } else {
+                    Step::Wait
+                };
             }
             let state = match (are_taken, is_complete) {
                 (false, _) => State::Failed,

@@ -1,8 +1,8 @@
 //! What an operation that is a transaction knows of its keys.
 
 use super::super::amendment::Draft;
-use super::super::message::{Entry, OperationId, TransactionMessage};
-use super::super::record::RecordBuf;
+use super::super::message::{CommitState, Entry, OperationId, TransactionMessage};
+use super::super::record::{Record, RecordBuf};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::Turn;
@@ -15,8 +15,22 @@ use ringlane_types::transaction::{KEYS_MAX, STEPS_MAX, TransactionStep};
 /// Bytes of an entry beside its key and value, at most.
 const ENTRY_BYTES: usize = 48;
 
+/// The state of a transaction's intent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// The transaction has no intent.
+    #[default]
+    Unneeded,
+    Pending,
+    Committed,
+    /// It had no effect, and can be executed again.
+    Aborted,
+    /// Its records are gone, but it may have committed before later writes replaced them.
+    Unknown,
+}
+
 /// The keys of a transaction, and what it has done to them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Transaction {
     /// Those that steps name come first.
     pub keys: Vec<KeyState>,
@@ -35,6 +49,11 @@ pub(super) struct Transaction {
     pub entries: Vec<u8>,
     /// The view under which its version was promised.
     promised_in: u64,
+    pub decision: Decision,
+    /// It stands for a single-key command that has built on an intent.
+    pub is_single_write: bool,
+    /// How often replicas were sent records that they lacked.
+    pub repairs: u8,
 }
 
 /// One of them.
@@ -106,14 +125,28 @@ impl Transaction {
                 order: (0..keys.len() as u32).collect(),
                 key_bytes: keys.iter().map(|state| state.key.bytes.len()).sum(),
                 keys,
-                undo_bytes: 0,
-                run_bytes: 0,
-                failed_runs: 0,
-                knows_versions: false,
-                entries: Vec::new(),
-                promised_in: 0,
+                ..Self::default()
             })
         })
+    }
+
+    /// The transaction for a single-key command that has replaced `prior` by `record` in the view
+    /// `stamp`.
+    pub(super) fn of_write(key: Key<'_>, prior: RecordBuf, record: Record<'_>, stamp: u64) -> Self {
+        let (known, mut entries) = (prior.version(), Vec::new());
+        Entry { key, known, record: Some(record) }.write(&mut entries);
+        let state =
+            KeyState { known, prior: Some(prior), is_written: true, ..KeyState::new(key.into()) };
+        Self {
+            undo_bytes: state.undo_bytes(),
+            keys: vec![state],
+            order: vec![0],
+            key_bytes: key.len(),
+            entries,
+            promised_in: stamp,
+            is_single_write: true,
+            ..Self::default()
+        }
     }
 
     /// Whether replicas could be asked for a further key, in a message of `bytes_max`.
@@ -218,10 +251,26 @@ impl Transaction {
         &self,
         operation: OperationId,
         write: &Write,
+        is_undecided: impl Fn(&Version) -> bool,
     ) -> TransactionMessage<'_> {
         let Write { stamp, version, .. } = *write;
         let is_promised = stamp == self.promised_in;
-        TransactionMessage::Write { operation, stamp, version, is_promised, entries: &self.entries }
+        let state = match self.decision {
+            Decision::Unneeded => CommitState::Untracked,
+            Decision::Pending => CommitState::Undecided(
+                self.keys.iter().map(|it| it.known).filter(is_undecided).min(),
+            ),
+            Decision::Committed => CommitState::Committed,
+            Decision::Aborted | Decision::Unknown => unreachable!("a discarded intent is not sent"),
+        };
+        TransactionMessage::Write {
+            operation,
+            stamp,
+            version,
+            is_promised,
+            state,
+            entries: &self.entries,
+        }
     }
 
     /// Restores what the steps performed under `version` have replaced. All new records go first, since the former

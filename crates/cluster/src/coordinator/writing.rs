@@ -24,7 +24,7 @@ use super::congested::Sent;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Ack, Phase, Verdict, Write};
 use super::replicas::{Replica, Replicas, State};
-use super::transaction_keys::Transaction;
+use super::transaction_keys::{Decision, Transaction};
 use super::{Coordinator, Effects, Members, Turn};
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
@@ -108,9 +108,32 @@ impl Coordinator {
             version >= turn.held_version(task.key.get()),
             "a write is newer than all before"
         );
+        assert!(version >= task.version, "a repeated write has a newer version");
+        if base.is_some_and(|base| self.is_undecided(task.asked.point, base)) {
+            if !self.chain_write(task, members, turn) {
+                return Step::Route;
+            }
+        } else if !self.apply(task, base, version, turn) {
+            return Step::End(Ending::Performed);
+        }
+        task.version = version;
+        self.revoke_leases(task.id, task.key.get(), turn);
+        self.begin_write(operation, base, members, turn)
+    }
+
+    /// Executes a write under `version`, on the record `base` if it is guarded. False if it has
+    /// changed nothing.
+    #[inline]
+    pub(super) fn apply<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &mut Task,
+        base: Option<Version>,
+        version: Version,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
         self.execute(task, version, turn);
         let Some(written) = turn.held(task.key.get()).filter(|it| it.version == version) else {
-            return Step::End(Ending::Performed);
+            return false;
         };
         if let Some(base) = base {
             self.attempts.begin(task.key.get(), base, version);
@@ -121,10 +144,7 @@ impl Coordinator {
                 self.remember_own(task, turn);
             }
         }
-        assert!(version >= task.version, "a repeated write has a newer version");
-        task.version = version;
-        self.revoke_leases(task.id, task.key.get(), turn);
-        self.begin_write(operation, base, members, turn)
+        true
     }
 
     /// Keeps the amendment of the request that has just left a large collection.
@@ -253,6 +273,9 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
+        if let Some(step) = self.follow_decision(operation) {
+            return step;
+        }
         let Operation { task, phase: Phase::Writing(write) } = operation else {
             unreachable!("the caller has seen its phase");
         };
@@ -267,6 +290,10 @@ impl Coordinator {
             (Some(transaction), _) => Some(Payload::Transaction(transaction)),
             _ if !self.follows([held; 2], task, write) => None,
             (None, Some(amendment)) => Some(Payload::Record(amendment.get())),
+            // A later intent has replaced the record. The next check sends that, once it commits.
+            (None, None) if self.is_undecided(task.asked.point, held) => {
+                return self.evaluate_acks(operation, turn);
+            }
             (None, None) => record.map(Payload::Record),
         };
         for at in 0..write.replicas.len() {
@@ -333,7 +360,8 @@ impl Coordinator {
         let record = match *payload {
             Payload::Record(record) => record,
             Payload::Transaction(transaction) => {
-                transaction.write_message(task.round_id(), write).write(out);
+                let is_undecided = |it: &Version| self.is_undecided(task.asked.point, *it);
+                transaction.write_message(task.round_id(), write, is_undecided).write(out);
                 return Sent::Yes;
             }
         };
@@ -358,6 +386,15 @@ impl Coordinator {
             unreachable!("the caller has seen its phase");
         };
         assert!(write.needed >= 1 && write.version == task.version);
+        match task.decision() {
+            Decision::Pending
+                if write.applied() >= self.settings.replication.commit_quorum().into() =>
+            {
+                self.commit_own(task, turn);
+            }
+            Decision::Aborted | Decision::Unknown => return self.write(operation, turn),
+            _ => {}
+        }
         if !task.answered && write.applied() >= write.needed as usize {
             if task.written_keys().any(|key| self.grants.delay_write(key, turn.now)) {
                 return Step::Wait;
@@ -380,16 +417,30 @@ impl Coordinator {
                 self.counters.write_retries += 1;
                 Step::Perform
             }
+            Verdict::Short if task.decision() == Decision::Pending => {
+                self.await_recovery(task, write)
+            }
+            // The next check sends it again, as committed.
+            Verdict::Undo | Verdict::Short
+                if task.decision() == Decision::Committed && write.has_conflicts() =>
+            {
+                Step::Wait
+            }
             Verdict::Undo => {
                 // No other replica has it. If nobody has seen it either, it is undone, and the next
                 // check reads what the others had; otherwise the outcome is unknown.
                 self.counters.write_retries += 1;
                 assert!(!task.answered && write.applied() == 1, "only this node has it");
                 if !self.end_attempt(task, write) {
+                    if task.decision() == Decision::Pending {
+                        return self.await_recovery(task, write);
+                    }
                     self.hint_refusers(task, write, turn);
                     return Step::End(Ending::Uncertain);
                 }
                 self.roll_back(task, write, turn);
+                self.close_intent(task.asked.point, write.version, turn);
+                task.forget_intent();
                 operation.phase = Phase::Waiting;
                 Step::Wait
             }
@@ -466,6 +517,9 @@ impl Coordinator {
             if id != task.round_id() || !write.replicas.has_asked(from.node) {
                 return Step::Wait;
             }
+            if task.transaction.is_some() {
+                this.intent_replied(from.node, task, outcome, turn);
+            }
             let state = match outcome {
                 WriteOutcome::Applied => State::Answered(Ack::Applied),
                 WriteOutcome::Superseded(version) | WriteOutcome::Conflict(version)
@@ -501,6 +555,9 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
+        if let Some(step) = self.follow_decision(operation) {
+            return step;
+        }
         let Operation { task, phase: Phase::Writing(write) } = operation else {
             unreachable!("the caller has seen its phase");
         };
@@ -554,6 +611,9 @@ impl Coordinator {
         let Operation { task, phase: Phase::Writing(write) } = operation else {
             unreachable!("the caller has seen its phase");
         };
+        if task.decision() == Decision::Pending {
+            _ = self.await_recovery(task, write);
+        }
         for replica in write.replicas.iter_mut() {
             if !matches!(replica.state, State::Answered(Ack::Applied | Ack::Superseded)) {
                 replica.state = State::Failed;

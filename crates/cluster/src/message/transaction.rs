@@ -10,6 +10,19 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 const READ: u8 = 24;
 pub(super) const RECORDS: u8 = 25;
 const WRITE: u8 = 26;
+/// A write with a [`CommitState`], since link version 18.
+const WRITE_INTENT: u8 = 27;
+
+/// What the coordinator knows of a transaction's outcome when it sends the write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitState {
+    /// The transaction is no intent: it writes one key, or the cluster has no atomic commit.
+    Untracked,
+    /// It is undecided. If it has read undecided records, this is the oldest of their versions.
+    Undecided(Option<Version>),
+    /// It has committed, so no replica may refuse it.
+    Committed,
+}
 
 /// One message about the keys of a transaction. `entries` is a list of [`Entry`].
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +44,8 @@ pub enum TransactionMessage<'b> {
         operation: OperationId,
         /// Whether there was room for all newer records.
         is_complete: bool,
-        /// Those records.
+        /// Those records. Since link version 18 an entry without a record names a key of which the
+        /// replica has only an older version.
         entries: &'b [u8],
     },
     /// Apply all these records or none, and report the outcome.
@@ -44,6 +58,8 @@ pub enum TransactionMessage<'b> {
         version: Version,
         /// Whether it was promised under this very roster.
         is_promised: bool,
+        /// Whether it has committed.
+        state: CommitState,
         /// All keys, with the versions that it was computed from, and records for those that it has changed.
         entries: &'b [u8],
     },
@@ -82,7 +98,7 @@ impl<'b> Entry<'b> {
         Some((entry, entries.len() - reader.left()))
     }
 
-    fn read(entry: &'b [u8]) -> Result<Self, CodecError> {
+    pub(super) fn read(entry: &'b [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(entry);
         let (key, known) = (reader.key()?, Version(reader.u64()?));
         let record = (reader.left() > 0).then(|| read_record(&mut reader)).transpose()?;
@@ -95,7 +111,7 @@ impl<'b> TransactionMessage<'b> {
     /// Whether `message` is one of these.
     #[inline]
     pub fn is_one(message: &[u8]) -> bool {
-        matches!(message.first(), Some(READ..=WRITE))
+        matches!(message.first(), Some(READ..=WRITE_INTENT))
     }
 
     /// Appends the message, behind its length.
@@ -112,10 +128,15 @@ impl<'b> TransactionMessage<'b> {
                 out.put_u8(is_complete.into());
                 out.put(entries);
             }
-            Self::Write { operation, stamp, version, is_promised, entries } => {
-                out.put_u8(WRITE);
+            Self::Write { operation, stamp, version, is_promised, state, entries } => {
+                out.put_u8(if state == CommitState::Untracked { WRITE } else { WRITE_INTENT });
                 [operation.0, stamp, version.0].into_iter().for_each(|number| out.put_u64(number));
                 out.put_u8(is_promised.into());
+                match state {
+                    CommitState::Untracked => {}
+                    CommitState::Undecided(oldest) => out.put_u64(oldest.map_or(0, |it| it.0)),
+                    CommitState::Committed => out.put_u64(u64::MAX),
+                }
                 out.put(entries);
             }
         });
@@ -134,10 +155,22 @@ impl<'b> TransactionMessage<'b> {
                 let is_complete = reader.u8()? == 1;
                 Self::Records { operation, is_complete, entries: reader.rest() }
             }
-            WRITE => {
+            WRITE | WRITE_INTENT => {
                 let (stamp, version) = (reader.u64()?, Version(reader.u64()?));
                 let is_promised = reader.u8()? == 1;
-                Self::Write { operation, stamp, version, is_promised, entries: reader.rest() }
+                let state = match (tag == WRITE_INTENT).then(|| reader.u64()).transpose()? {
+                    None => CommitState::Untracked,
+                    Some(u64::MAX) => CommitState::Committed,
+                    Some(oldest) => CommitState::Undecided((oldest > 0).then_some(Version(oldest))),
+                };
+                Self::Write {
+                    operation,
+                    stamp,
+                    version,
+                    is_promised,
+                    state,
+                    entries: reader.rest(),
+                }
             }
             _ => return Err(CodecError::Unknown),
         };

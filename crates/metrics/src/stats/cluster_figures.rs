@@ -22,6 +22,8 @@ pub struct CoreClusterStats {
     pub hint_bytes: u64,
     /// When the oldest of them was made.
     pub oldest_hint: Option<Instant>,
+    /// Transactions whose outcome is being recovered.
+    pub transactions_in_doubt: u64,
     /// Operations in flight.
     pub operations: u64,
     /// Bytes of requests, responses and previous values held by them.
@@ -75,7 +77,7 @@ pub struct LinkCounters {
 type Figure = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 
 /// All figures that add up over the cores, in the order of `stats cluster`.
-pub(super) const FIGURES: [Figure; 51] = [
+pub(super) const FIGURES: [Figure; 54] = [
     ("operations", Kind::Gauge, "Operations in flight.", |core| core.operations),
     (
         "coordinated",
@@ -203,6 +205,24 @@ pub(super) const FIGURES: [Figure; 51] = [
         "Times that a transaction held its hash tag for several event-loop iterations, at its \
          coordinator or at a replica.",
         |core| core.counters.sliced,
+    ),
+    (
+        "transactions_in_doubt",
+        Kind::Gauge,
+        "Multi-key writes whose outcome this node is asking the other replicas for.",
+        |core| core.transactions_in_doubt,
+    ),
+    (
+        "transactions_recovered",
+        Kind::Counter,
+        "Multi-key writes that were in doubt and committed.",
+        |core| core.counters.transactions_recovered,
+    ),
+    (
+        "transactions_rolled_back",
+        Kind::Counter,
+        "Multi-key writes that were in doubt and were rolled back.",
+        |core| core.counters.transactions_rolled_back,
     ),
     (
         "collections_copied",

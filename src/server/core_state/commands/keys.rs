@@ -12,6 +12,7 @@ use ringlane_sys::random::random_seed;
 use ringlane_types::data::{Data, DataItem, DataWriter};
 use ringlane_types::glob::Pattern;
 use ringlane_types::key::Database;
+use ringlane_types::key::is_intent;
 use ringlane_types::program::is_staging;
 
 /// Records that a core looks at before it continues serving, and how many bytes of their keys.
@@ -230,7 +231,8 @@ impl CoreState {
             next = self.engine.shard.scan_records(position, limit, self.now, |key, record| {
                 compared += key.bytes.len();
                 let is_live = record.item.is_some() && key.database == database;
-                let is_hidden = is_staging(key.bytes) && self.engine.is_partial(key);
+                let is_hidden =
+                    is_intent(key.bytes) || is_staging(key.bytes) && self.engine.is_partial(key);
                 if is_live
                     && !is_hidden
                     && query.value_type.is_none_or(|wanted| wanted == record.value_type)

@@ -2,6 +2,7 @@
 //!
 //! A message that is too much for one turn is gone through in slices, while its tag is held (`holding`).
 
+use super::super::commit::Clearance;
 use super::super::replica::{reply_read, reply_write};
 use super::work::{
     ARGUMENT_BYTES_PER_WORK, Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK,
@@ -9,7 +10,9 @@ use super::work::{
 use super::{Coordinator, Effects, Lead, Peer, ReplicaStore, Turn, Version};
 use crate::amendment::SentAmendment;
 use crate::identity::NodeKey;
-use crate::message::{Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome};
+use crate::message::{
+    CommitState, Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
+};
 use crate::record::Record;
 use crate::store::{Merged, SliceMark};
 use ringlane_ring::Point;
@@ -41,7 +44,7 @@ enum Stage {
     /// Promises, and collects the records that are newer than the reader knows, as many as one message takes.
     Promising { records: Vec<u8>, is_complete: bool },
     /// Looks whether a key forbids a write, or cannot be made of what is here.
-    Judging { is_promised: bool, is_behind: bool },
+    Judging { is_promised: bool, state: CommitState, is_behind: bool },
     /// Stores the records. Of the next one, if it is an amendment, this many bytes of commands have been repeated.
     Applying { outcome: WriteOutcome, repeated: usize },
 }
@@ -89,11 +92,22 @@ impl Coordinator {
                 let stage = Stage::Promising { records: Vec::new(), is_complete: true };
                 (operation, stamp, promise, entries, stage)
             }
-            TransactionMessage::Write { operation, stamp, version, is_promised, entries } => {
-                let stage = Stage::Judging { is_promised, is_behind: false };
+            TransactionMessage::Write {
+                operation,
+                stamp,
+                version,
+                is_promised,
+                state,
+                entries,
+            } => {
+                let stage = Stage::Judging { is_promised, state, is_behind: false };
                 (operation, stamp, version, entries, stage)
             }
         };
+        let clearance = self.clear_entries(from, bytes, entries, &stage, turn);
+        if clearance == Clearance::Queued {
+            return;
+        }
         let mut work = 0;
         let is_long = Entry::all(entries).any(|entry| {
             work += work_of(&entry);
@@ -106,7 +120,9 @@ impl Coordinator {
         let refusal = if own != Some(stamp) {
             let own = own.unwrap_or(0);
             Some((ReadOutcome::OtherView(own), WriteOutcome::OtherView(own)))
-        } else if self.fetch_ahead(Entry::all(entries).map(|entry| entry.key), turn) {
+        } else if clearance == Clearance::Refuse
+            || self.fetch_ahead(Entry::all(entries).map(|entry| entry.key), turn)
+        {
             Some((ReadOutcome::NotReady, WriteOutcome::NotReady))
         } else {
             let is_ahead = self.clock.observe(version, turn.now).is_err();
@@ -126,6 +142,29 @@ impl Coordinator {
                 }
             }
         }
+    }
+
+    /// Whether this core's intents let it handle a message now.
+    fn clear_entries<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        entries: &[u8],
+        stage: &Stage,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Clearance {
+        if self.intents.is_empty() {
+            return Clearance::Proceed;
+        }
+        let Stage::Judging { state, .. } = stage else {
+            let keys = Entry::all(entries).map(|entry| (entry.key, entry.known));
+            return self.clear_message(from, bytes, keys, turn);
+        };
+        let tag = Entry::all(entries).next().and_then(|first| self.intents.tag_of(first.key));
+        let opens = matches!(state, CommitState::Undecided(_)) && self.do_replicas_keep_intents();
+        let is_refused = opens && (self.are_intents_full() || tag.is_some_and(|it| it.is_in_doubt))
+            || tag.is_some_and(|tag| Entry::all(entries).any(|entry| tag.lacks(entry.key)));
+        if is_refused { Clearance::Refuse } else { Clearance::Proceed }
     }
 
     /// Does the next slice of a message.
@@ -156,7 +195,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let Some((entry, next)) = Entry::at(entries, pass.at) else {
-            return self.end_stage(pass, turn);
+            return self.end_stage(pass, entries, turn);
         };
         let Pass { from, operation, version, .. } = *pass;
         budget.spend(LOOK_WORK);
@@ -170,13 +209,20 @@ impl Coordinator {
                 *is_complete = *is_complete && self.add_newer(&entry, records, turn);
                 budget.spend(LOOK_WORK + (records.len() - before) / COPIED_BYTES_PER_WORK);
             }
-            Stage::Judging { is_promised, is_behind } => {
-                if let Some(newer) = self.conflict_of(&entry, (version, *is_promised), turn) {
+            Stage::Judging { is_promised, state, is_behind } => {
+                // Only the predecessor's own record proves that the predecessor was applied here.
+                let is_chained =
+                    matches!(*state, CommitState::Undecided(Some(oldest)) if entry.known >= oldest);
+                let is_promised = *is_promised && !is_chained;
+                if *state != CommitState::Committed
+                    && let Some(newer) = self.conflict_of(&entry, (version, is_promised), turn)
+                {
                     let outcome = WriteOutcome::Conflict(newer);
                     operation.into_iter().for_each(|id| reply_write(from, id, outcome, turn));
                     return true;
                 }
-                *is_behind |= self.catches_up_with((from, &entry), turn);
+                *is_behind |= is_chained && turn.held_version(entry.key) < entry.known
+                    || self.catches_up_with(from, &entry, *state, turn);
             }
             Stage::Applying { outcome, repeated } => {
                 if let Some(record) = &entry.record {
@@ -197,11 +243,23 @@ impl Coordinator {
     fn end_stage<S: ReplicaStore, O: Effects>(
         &mut self,
         pass: &mut Pass,
+        entries: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let to = pass.from;
         match (&pass.stage, pass.operation) {
-            (Stage::Judging { is_behind: false, .. }, _) => {
+            (&Stage::Judging { is_behind: false, state, .. }, _) => {
+                match state {
+                    CommitState::Undecided(_) if self.do_replicas_keep_intents() => {
+                        self.open_replica_intent(to.node, pass.version, entries, turn);
+                    }
+                    CommitState::Committed => {
+                        if let Some(first) = Entry::all(entries).next() {
+                            self.commit_intent(self.point_of(first.key), pass.version, turn);
+                        }
+                    }
+                    _ => {}
+                }
                 pass.stage = Stage::Applying { outcome: WriteOutcome::Applied, repeated: 0 };
                 pass.at = 0;
                 return false;
@@ -220,7 +278,8 @@ impl Coordinator {
         true
     }
 
-    /// Adds the record of a key to `records` if it is newer than the reader knows. False if there is no room for it.
+    /// Adds the record of a key to `records` if it is newer than the reader knows, or its version
+    /// if it is older. False if there is no room for it.
     fn add_newer<S: ReplicaStore, O: Effects>(
         &mut self,
         &Entry { key, known, .. }: &Entry<'_>,
@@ -228,9 +287,14 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let record = self.attempts.disclose(key, turn.store, turn.now);
+        let stored = record.map_or(Version::NONE, |record| record.version);
+        if stored < known && self.has_atomic_commit() && !self.catch_ups.is_resting(key, turn.now) {
+            Entry { key, known: stored, record: None }.write(records);
+        }
         let Some(newer) = record.filter(|record| record.version > known) else { return true };
         let bytes = records.len() + key.len() + newer.value_bytes();
-        let fits = records.is_empty() || bytes <= self.settings.transaction_bytes_max;
+        let fits = bytes <= self.settings.transaction_bytes_max
+            || Entry::all(records).all(|entry| entry.record.is_none());
         if fits {
             Entry { key, known, record }.write(records);
         }
@@ -258,7 +322,9 @@ impl Coordinator {
     /// Begins to catch up if an entry is a large collection that cannot be made of the one here. Returns whether it is.
     fn catches_up_with<S: ReplicaStore, O: Effects>(
         &mut self,
-        (from, &Entry { key, record, .. }): (Peer, &Entry<'_>),
+        from: Peer,
+        &Entry { key, record, .. }: &Entry<'_>,
+        state: CommitState,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let Some(record) = record.map(|record| record.at(turn.now)) else { return false };
@@ -268,6 +334,9 @@ impl Coordinator {
         let newest = held.map_or(Version::NONE, |held| held.version);
         let is_behind =
             lacks && record.version > newest.max(self.vouched.flushed.upto(key.database));
+        if is_behind && record.is_large() && matches!(state, CommitState::Undecided(_)) {
+            return !self.stage(from, key, record.version, turn);
+        }
         if is_behind {
             self.duties().shared.catch_up(key, Lead::urgent(from, record.version), turn.now);
         }
@@ -289,7 +358,8 @@ impl Coordinator {
         let (part, next) = SentAmendment::part_of(record, *repeated, part_bytes, &mut bytes);
         budget.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
         let merged = match is_first {
-            true => turn.store.merge(key, &part, turn.now),
+            true => (self.merge_staged(key, record.version, turn))
+                .unwrap_or_else(|| turn.store.merge(key, &part, turn.now)),
             false => turn.store.amend_further(key, &part, turn.now),
         };
         match (merged, next) {

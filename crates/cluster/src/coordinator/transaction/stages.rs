@@ -131,6 +131,9 @@ impl Coordinator {
         while outcome.is_none() && !work.budget.is_spent(turn) {
             outcome = self.advance(&mut run, &mut work, task, turn);
         }
+        if let Some(Ok(())) = outcome {
+            self.open_own_intent(task, &mut transaction, &run.members, turn);
+        }
         turn.store.note_slice(if outcome.is_some() { SliceMark::Ends } else { SliceMark::Pauses });
         let transaction = task.transaction.insert(transaction);
         let Some(outcome) = outcome else {
@@ -141,6 +144,13 @@ impl Coordinator {
         };
         let is_written = outcome.is_ok() && transaction.keys(true).next().is_some();
         let data = match outcome {
+            // No commit would confirm a reply that was computed from undecided records.
+            Ok(())
+                if !is_written && !self.predecessors(task.asked.point, transaction).is_empty() =>
+            {
+                task.needs_decided_keys = true;
+                return Step::Route;
+            }
             Ok(()) => Some(TransactionOutcome::Performed(&run.steps.answers).to_data()),
             Err(Refusal::Overtaken) if transaction.failed_runs > PROMPT_RERUNS_MAX => {
                 return self.park_for_a_turn(operation);
@@ -237,7 +247,7 @@ impl Coordinator {
         if run.is_overtaken {
             return Err(Refusal::Overtaken);
         }
-        if self.holds_too_much(task.asked.origin, run.value_bytes) {
+        if self.holds_too_much(task.asked.origin, run.value_bytes) || self.are_intents_full() {
             return Err(Refusal::Busy);
         }
         self.check_steps(steps_in(task), task.allowance().0 as usize, turn)?;

@@ -1,0 +1,256 @@
+//! The table of intents: multi-key writes that this core has applied and that may still abort.
+//!
+//! Hints, repairs and range transfers carry single keys. That is safe only for a transaction that
+//! every read quorum sees, so an intent's records leave this core only in the transaction's own
+//! write message. See `commit` for the normal path and `recovery` for faults.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::{CoordinatorSettings, Members};
+use crate::identity::NodeKey;
+use crate::link::Peer;
+use crate::message::OperationId;
+use crate::record::Record;
+use crate::version::Version;
+use ringlane_ring::{Point, RingHash};
+use ringlane_types::key::{Databases, Key, KeyBuf};
+use ringlane_types::time::Instant;
+
+mod stored;
+
+/// A tag with more bytes of intents takes no further transaction until they are decided. This
+/// bounds the size of an inquiry.
+const TAG_BYTES_MAX: usize = 256 << 10;
+/// The overhead that is counted for an intent or a waiting message, and for each key.
+const ENTRY_BYTES: usize = 256;
+const KEY_BYTES: usize = 48;
+
+/// An undecided transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Intent {
+    pub version: Version,
+    pub coordinator: NodeKey,
+    /// The operation that waits for the decision, at the coordinator.
+    pub operation: Option<OperationId>,
+    /// The other replicas that may have applied it.
+    pub witnesses: Members,
+    /// Each written key, with the version that the write replaced.
+    pub keys: Vec<(KeyBuf, Version)>,
+    /// The intents whose results it has read. It can commit only with them.
+    pub predecessors: Vec<Version>,
+    /// Replicas must copy a large collection as this transaction left it.
+    pub needs_staging: bool,
+    /// When recovery starts, unless an operation starts it.
+    pub deadline: Option<Instant>,
+    /// The number of items that hold it in the store.
+    pub stored_parts: u32,
+}
+
+impl Intent {
+    pub(super) fn first_key(&self) -> Key<'_> {
+        self.keys[0].0.get()
+    }
+
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.keys.iter().map(|(key, _)| KEY_BYTES + key.bytes.len()).sum::<usize>()
+    }
+}
+
+/// Work that waits until a tag has no intent.
+#[derive(Debug)]
+pub(super) enum IntentWaiter {
+    Message(Peer, Box<[u8]>),
+    Read(OperationId),
+    Write(OperationId),
+}
+
+impl IntentWaiter {
+    fn bytes(&self) -> usize {
+        if let Self::Message(_, bytes) = self { ENTRY_BYTES + bytes.len() } else { 0 }
+    }
+}
+
+/// The intents of one hash tag.
+#[derive(Debug, Default)]
+pub(super) struct TagIntents {
+    /// In ascending order of version; never empty.
+    intents: VecDeque<Intent>,
+    bytes: usize,
+    waiters: Vec<IntentWaiter>,
+    /// Only recovery can decide them.
+    pub is_in_doubt: bool,
+    /// Set when they have aborted: the keys that were dropped and are not yet restored.
+    pub dropped: Option<BTreeSet<KeyBuf>>,
+}
+
+impl TagIntents {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Intent> + Clone {
+        self.intents.iter()
+    }
+
+    fn position(&self, version: Version) -> Result<usize, usize> {
+        self.intents.binary_search_by_key(&version, |intent| intent.version)
+    }
+
+    /// The undecided intent with this version.
+    pub(super) fn undecided(&self, version: Version) -> Option<&Intent> {
+        self.position(version).ok().filter(|_| self.dropped.is_none()).map(|at| &self.intents[at])
+    }
+
+    /// Whether `key` has been dropped and is not yet restored.
+    pub(super) fn lacks(&self, key: Key<'_>) -> bool {
+        self.dropped.as_ref().is_some_and(|dropped| dropped.contains(&key.into()))
+    }
+
+    /// Whether the record of `key`, which has the version `stored`, must not be disclosed.
+    pub(super) fn hides(&self, key: Key<'_>, stored: Version) -> bool {
+        self.undecided(stored).is_some() || self.lacks(key)
+    }
+
+    /// Whether a further intent may build on these. A waiter stops that, so it cannot starve.
+    pub(super) fn can_grow(&self) -> bool {
+        !self.is_in_doubt
+            && self.waiters.is_empty()
+            && self.bytes < TAG_BYTES_MAX
+            && self.intents.iter().all(|it| it.operation.is_some() && !it.needs_staging)
+    }
+
+    /// The newest decided version that each key had before the intents replaced it.
+    pub(super) fn bases(&self) -> BTreeMap<KeyBuf, Version> {
+        let mut bases = BTreeMap::new();
+        for (key, base) in self.intents.iter().flat_map(|intent| &intent.keys) {
+            let newest = bases.entry(key.clone()).or_insert(Version::NONE);
+            if self.position(*base).is_err() {
+                *newest = (*base).max(*newest);
+            }
+        }
+        bases
+    }
+}
+
+/// The intents of one core, by the ring position of their tag.
+#[derive(Debug)]
+pub(super) struct Intents {
+    tags: BTreeMap<Point, TagIntents>,
+    woken: Vec<IntentWaiter>,
+    bytes: usize,
+    ring_hash: RingHash,
+    pinned: Databases,
+}
+
+impl Intents {
+    pub(super) fn new(
+        &CoordinatorSettings { ring_hash, pinned, .. }: &CoordinatorSettings,
+    ) -> Self {
+        Self { tags: BTreeMap::new(), woken: Vec::new(), bytes: 0, ring_hash, pinned }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.tags.is_empty()
+    }
+
+    /// Bytes of the intents and of the messages that wait for them.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    #[inline]
+    pub(super) fn tag(&self, point: Point) -> Option<&TagIntents> {
+        if self.is_empty() { None } else { self.tags.get(&point) }
+    }
+
+    pub(super) fn tag_mut(&mut self, point: Point) -> Option<&mut TagIntents> {
+        self.tags.get_mut(&point)
+    }
+
+    pub(super) fn tags(&self) -> impl Iterator<Item = (Point, &TagIntents)> {
+        self.tags.iter().map(|(point, tag)| (*point, tag))
+    }
+
+    /// The intents on the tag of `key`.
+    #[inline]
+    pub(super) fn tag_of(&self, key: Key<'_>) -> Option<&TagIntents> {
+        if self.is_empty() {
+            return None;
+        }
+        self.tags.get(&self.ring_hash.point_of(key.placed_as(self.pinned)))
+    }
+
+    /// `record` as another node may see it. A hidden record is reduced to its version, so the
+    /// receiver has to ask for the value, and that request waits for the decision.
+    #[inline]
+    pub(super) fn redact<'r>(&self, key: Key<'_>, record: Record<'r>) -> Record<'r> {
+        match self.tag_of(key) {
+            Some(tag) if tag.hides(key, record.version) => Record::placeholder(record.version),
+            _ => record,
+        }
+    }
+
+    /// Whether a scan of the store would miss keys that are being restored.
+    pub(super) fn has_dropped_keys(&self) -> bool {
+        self.tags.values().any(|tag| tag.dropped.is_some())
+    }
+
+    pub(super) fn insert(&mut self, point: Point, intent: Intent) {
+        assert!(!intent.keys.is_empty(), "an intent writes a key");
+        let tag = self.tags.entry(point).or_default();
+        assert!(tag.dropped.is_none(), "a tag takes no intent while it is rolled back");
+        let at = tag.position(intent.version).expect_err("a transaction is applied once");
+        tag.bytes += intent.bytes();
+        self.bytes += intent.bytes();
+        tag.intents.insert(at, intent);
+    }
+
+    pub(super) fn get_mut(&mut self, point: Point, version: Version) -> Option<&mut Intent> {
+        let tag = self.tags.get_mut(&point)?;
+        tag.position(version).ok().map(|at| &mut tag.intents[at])
+    }
+
+    /// Removes an intent. The last one of a tag wakes the waiters.
+    pub(super) fn remove(&mut self, point: Point, version: Version) -> Option<Intent> {
+        let tag = self.tags.get_mut(&point)?;
+        let intent = tag.intents.remove(tag.position(version).ok()?)?;
+        tag.bytes -= intent.bytes();
+        self.bytes -= intent.bytes();
+        if tag.intents.is_empty() {
+            self.woken.append(&mut tag.waiters);
+            self.tags.remove(&point);
+        }
+        Some(intent)
+    }
+
+    pub(super) fn wait(&mut self, point: Point, waiter: IntentWaiter) {
+        self.bytes += waiter.bytes();
+        self.tags.get_mut(&point).expect("the tag has intents").waiters.push(waiter);
+    }
+
+    /// Wakes the waiters of a tag that still has intents.
+    pub(super) fn wake(&mut self, point: Point) {
+        if let Some(tag) = self.tags.get_mut(&point) {
+            self.woken.append(&mut tag.waiters);
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
+    /// Takes the woken waiters. Writes come last, because they may open the next intent.
+    pub(super) fn take_woken(&mut self) -> Vec<IntentWaiter> {
+        let mut woken = std::mem::take(&mut self.woken);
+        self.bytes -= woken.iter().map(IntentWaiter::bytes).sum::<usize>();
+        woken.sort_by_key(|waiter| matches!(waiter, IntentWaiter::Write(_)));
+        woken
+    }
+
+    /// Drops the waiting messages of `node`, whose next process must not get their replies.
+    pub(super) fn drop_messages_of(&mut self, node: NodeKey) {
+        let is_from =
+            |it: &mut _| matches!(it, IntentWaiter::Message(from, _) if from.node == node);
+        for waiters in self.tags.values_mut().map(|tag| &mut tag.waiters).chain([&mut self.woken]) {
+            self.bytes -= waiters.extract_if(.., is_from).map(|it| it.bytes()).sum::<usize>();
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Intents across restarts. A node with persistence stores each intent as hidden string items of
+//! the same tag, so the write-ahead log, snapshots and warm restarts keep it with its records.
+//!
+//! ```text
+//! key    {tag} | version u64 | part u32 | INTENT_SUFFIX                      numbers big-endian
+//! value  format u8 | coordinator u64 | witnesses | predecessors | count u32 | (key | base u64)...
+//! ```
+
+use std::collections::BTreeMap;
+
+use super::Intent;
+use crate::identity::{Boot, NodeKey};
+use crate::message::{put_rows, read_rows};
+use crate::record::Record;
+use crate::store::{ReplicaStore, Scanned};
+use crate::version::Version;
+use ringlane_ring::REPLICAS_MAX;
+use ringlane_types::key::{Databases, INTENT_SUFFIX, KEY_BYTES_MAX, KeyBuf, is_intent};
+use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::wire::{Reader, Writer};
+
+const FORMAT: u8 = 1;
+/// The value of one item, which stays below the smallest item size limit.
+const PART_BYTES: usize = 512;
+const SCAN_STEP: usize = 4096;
+
+impl Intent {
+    /// The key of a part. `None` if the tag cannot stand in braces.
+    fn part_key(&self, part: u32, pinned: Databases) -> Option<KeyBuf> {
+        let (first, version) = (self.first_key(), self.version.0.to_be_bytes());
+        let tag = first.tag(pinned);
+        let bytes = [b"{", tag, b"}", &version, &part.to_be_bytes(), INTENT_SUFFIX].concat();
+        let key = KeyBuf { database: first.database, bytes };
+        (key.bytes.len() <= KEY_BYTES_MAX && key.get().tag(pinned) == tag).then_some(key)
+    }
+
+    /// Writes the intent to `store`.
+    pub(in crate::coordinator) fn persist(
+        &mut self,
+        store: &mut impl ReplicaStore,
+        pinned: Databases,
+        now: Instant,
+    ) {
+        for part in self.encode().chunks(PART_BYTES) {
+            let Some(key) = self.part_key(self.stored_parts, pinned) else { return };
+            store.merge(key.get(), &Record::live(self.version, part, Deadline::NEVER), now);
+            self.stored_parts += 1;
+        }
+    }
+
+    /// Removes the intent from `store`.
+    pub(in crate::coordinator) fn erase(&self, store: &mut impl ReplicaStore, pinned: Databases) {
+        for key in (0..self.stored_parts).filter_map(|part| self.part_key(part, pinned)) {
+            store.forget(key.get(), self.version);
+        }
+    }
+
+    /// Reads all intents of a store that has just been loaded, and removes incomplete ones.
+    pub(in crate::coordinator) fn load_all(
+        store: &mut impl ReplicaStore,
+        pinned: Databases,
+        now: Instant,
+    ) -> Vec<Self> {
+        let (mut parts, mut cursor) = (BTreeMap::new(), Some(0));
+        while let Some(from) = cursor {
+            cursor = store.scan(from, SCAN_STEP, now, &mut |Scanned { key, record, .. }| {
+                if let Some(live) = record.visible(now).filter(|_| is_intent(key.bytes)) {
+                    parts.insert(KeyBuf::from(key), (record.version, live.value.to_vec()));
+                }
+            });
+        }
+        let parts = Vec::from_iter(parts);
+        let same_intent = |(key, (version, _)): &(KeyBuf, (Version, _)),
+                           other: &(KeyBuf, (_, _))| {
+            *version == other.1.0 && key.get().tag(pinned) == other.0.get().tag(pinned)
+        };
+        let mut intents = Vec::new();
+        for parts in parts.chunk_by(same_intent) {
+            let (first, (version, _)) = &parts[0];
+            let bytes: Vec<u8> = parts.iter().flat_map(|(_, (_, value))| value).copied().collect();
+            let intent = Self::decode(*version, &bytes);
+            match intent.filter(|it| it.part_key(0, pinned).as_ref() == Some(first)) {
+                Some(intent) => intents.push(Self { stored_parts: parts.len() as u32, ..intent }),
+                None => parts.iter().for_each(|(key, _)| store.forget(key.get(), *version)),
+            }
+        }
+        intents
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(PART_BYTES);
+        out.put_u8(FORMAT);
+        out.put_u64(self.coordinator.0);
+        put_rows(self.witnesses.iter().map(|(node, boot)| [node.0, boot.0]), &mut out);
+        put_rows(self.predecessors.iter().map(|version| [version.0]), &mut out);
+        out.put_u32(self.keys.len() as u32);
+        for (key, base) in &self.keys {
+            out.put_key(key.get());
+            out.put_u64(base.0);
+        }
+        out
+    }
+
+    fn decode(version: Version, bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(bytes.strip_prefix(&[FORMAT])?);
+        let coordinator = NodeKey(reader.u64().ok()?);
+        let witnesses = read_rows(&mut reader, |[node, boot]| (NodeKey(node), Boot(boot))).ok()?;
+        let predecessors = read_rows(&mut reader, |[version]| Version(version)).ok()?;
+        let keys = (0..reader.u32().ok().filter(|count| *count > 0)?)
+            .map(|_| Some((reader.key().ok()?.into(), Version(reader.u64().ok()?))))
+            .collect::<Option<_>>()?;
+        reader.end().ok()?;
+        Some(Self {
+            version,
+            coordinator,
+            operation: None,
+            witnesses: witnesses.into_iter().take(REPLICAS_MAX).collect(),
+            keys,
+            predecessors,
+            needs_staging: false,
+            deadline: None,
+            stored_parts: 0,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::map_store::MapStore;
+    use ringlane_types::key::Key;
+
+    const NOW: Instant = Instant::from_millis(1_700_000_000_000);
+    /// Format 1 of `intent(9, 1)`. Stored data depends on these bytes.
+    const FIXTURE: &[u8] = b"\x01\x02\0\0\0\0\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\
+        \x01\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\x04{t}0\x06\0\0\0\0\0\0\0";
+
+    fn intent(version: u64, key_count: usize) -> Intent {
+        let key = |number| Key::from(format!("{{t}}{number}").as_bytes()).into();
+        Intent {
+            version: Version(version),
+            coordinator: NodeKey(2),
+            operation: None,
+            witnesses: [(NodeKey(3), Boot(4))].into_iter().collect(),
+            keys: (0..key_count).map(|number| (key(number), Version(6))).collect(),
+            predecessors: vec![Version(5)],
+            needs_staging: false,
+            deadline: None,
+            stored_parts: 0,
+        }
+    }
+
+    #[test]
+    fn format_1_is_stable() {
+        assert_eq!(intent(9, 1).encode(), FIXTURE);
+        assert_eq!(Intent::decode(Version(9), FIXTURE), Some(intent(9, 1)));
+        let key = intent(9, 1).part_key(1, Databases::NONE).unwrap();
+        assert_eq!(key.bytes, b"{t}\0\0\0\0\0\0\0\x09\0\0\0\x01\0ringlane-intent");
+    }
+
+    #[test]
+    fn whole_intents_are_loaded_and_incomplete_ones_removed() {
+        let (store, pinned) = (&mut MapStore::default(), Databases::NONE);
+        let mut intents = [intent(7, 2), intent(8, 10_000), intent(9, 200)];
+        intents.iter_mut().for_each(|intent| intent.persist(store, pinned, NOW));
+        store.forget(intents[2].part_key(1, pinned).unwrap().get(), Version(9));
+        assert_eq!(Intent::load_all(store, pinned, NOW), intents[..2]);
+        intents[..2].iter().for_each(|intent| intent.erase(store, pinned));
+        assert_eq!(store.record_count(), 0);
+    }
+}

@@ -1,0 +1,171 @@
+//! The rules that decide an intent from the reports of the other replicas.
+
+use std::collections::BTreeMap;
+
+use super::super::intents::Intent;
+use crate::identity::{Boot, NodeKey};
+use crate::message::{KeyReport, ReplicaReport};
+use crate::version::Version;
+use ringlane_types::key::KeyBuf;
+
+/// Another node that is a replica of the tag, or was one when an intent was written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Respondent<'r> {
+    pub node: NodeKey,
+    /// Its incarnation in the view, if it is a replica now.
+    pub replica: Option<Boot>,
+    /// It has left the ring and cannot be reached, so no report is expected.
+    pub is_gone: bool,
+    /// Its report, and the incarnation that sent it.
+    pub report: Option<(Boot, &'r ReplicaReport)>,
+}
+
+/// What the reports prove about an intent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ruling {
+    Commit,
+    /// This core's records are to be replaced by those of the other replicas.
+    Discard,
+    /// A missing report could change the outcome.
+    Wait,
+}
+
+/// The reports on one tag.
+pub(super) struct Tally<'t> {
+    pub me: (NodeKey, Boot),
+    pub stamp: u64,
+    pub commit_quorum: usize,
+    pub read_quorum: usize,
+    /// The keys of the inquiry, in ascending order.
+    pub keys: &'t [KeyBuf],
+    /// The decided version that each key had here.
+    pub bases: BTreeMap<KeyBuf, Version>,
+    pub respondents: Vec<Respondent<'t>>,
+}
+
+impl Tally<'_> {
+    fn state(&self, report: &ReplicaReport, key: &KeyBuf) -> KeyReport {
+        report.keys[self.keys.binary_search(key).expect("the inquiry names every key")]
+    }
+
+    fn states(&self, key: &KeyBuf) -> impl Iterator<Item = (NodeKey, KeyReport)> {
+        self.respondents.iter().filter_map(|it| Some((it.node, self.state(it.report?.1, key))))
+    }
+
+    /// The witnesses of `intent`, each with the incarnation that was sent the write.
+    fn witnesses(&self, intent: &Intent) -> impl Iterator<Item = (&Respondent<'_>, Boot)> {
+        let respondent = |node| self.respondents.iter().find(move |it| it.node == node);
+        intent.witnesses.iter().filter_map(move |(node, boot)| Some((respondent(*node)?, *boot)))
+    }
+
+    /// Whether the coordinator, this node and the witnesses that pass `counts` are a commit quorum.
+    fn is_quorum(&self, intent: &Intent, counts: impl Fn(&Respondent<'_>, Boot) -> bool) -> bool {
+        let others = self.witnesses(intent).filter(|(it, _)| it.node != intent.coordinator);
+        let certain = 1 + usize::from(intent.coordinator != self.me.0);
+        certain + others.filter(|(it, boot)| counts(it, *boot)).count() >= self.commit_quorum
+    }
+
+    /// Whether all nodes have reported that still can.
+    pub(super) fn is_complete(&self) -> bool {
+        self.respondents.iter().all(|it| it.report.is_some() || it.is_gone)
+    }
+
+    /// Decides `intent`. It `is_viable` if all its records are here and its predecessors have
+    /// committed.
+    pub(super) fn rule(&self, intent: &Intent, is_viable: bool) -> Ruling {
+        let mut states = intent.keys.iter().flat_map(|(key, _)| self.states(key));
+        if states.any(|(_, state)| state.decided == intent.version)
+            || self.is_quorum(intent, |it, _| it.holds(intent))
+        {
+            return Ruling::Commit;
+        }
+        let is_unchanged = |(it, boot): (&Respondent<'_>, Boot)| {
+            it.replica == Some(boot) && it.report.is_none_or(|(sender, _)| sender == boot)
+        };
+        if self.witnesses(intent).all(is_unchanged) {
+            let is_open = self.is_quorum(intent, |it, _| it.holds(intent) || it.report.is_none());
+            return if is_open { Ruling::Wait } else { Ruling::Discard };
+        }
+        // A witness may have applied the transaction, and then lost it or handed it on.
+        let has_other_view = |it: &Respondent<'_>| {
+            it.report.is_some_and(|(boot, its)| it.replica == Some(boot) && its.stamp != self.stamp)
+        };
+        if !self.is_complete() || self.respondents.iter().any(has_other_view) {
+            return Ruling::Wait;
+        }
+        let loses_base = |(key, _): &(KeyBuf, _)| self.source(key).1 < self.bases[key];
+        let should_stay = !self.has_conflict(intent) || intent.keys.iter().any(loses_base);
+        if is_viable && should_stay && self.reaches_every_quorum(intent) {
+            Ruling::Commit
+        } else {
+            Ruling::Discard
+        }
+    }
+
+    /// Whether a replica without `intent` has a write of its keys that the intent has not seen.
+    fn has_conflict(&self, intent: &Intent) -> bool {
+        let others = self.respondents.iter().filter(|it| !it.holds(intent));
+        others.filter_map(|it| it.report).any(|(_, report)| {
+            intent.keys.iter().any(|(key, base)| self.state(report, key).stored > *base)
+        })
+    }
+
+    /// Whether every read quorum has a replica that holds `intent` or must copy from one that does.
+    fn reaches_every_quorum(&self, intent: &Intent) -> bool {
+        let is_holder = |source: &(NodeKey, Boot)| {
+            let holders = self.respondents.iter().filter(|it| it.holds(intent));
+            let holders = holders.filter_map(|it| Some((it.node, it.report?.0)));
+            holders.chain([self.me]).any(|holder| holder == *source)
+        };
+        // A restarted node is no replica until it has been admitted and has copied the keys.
+        let can_miss_it = |it: &&Respondent<'_>| {
+            it.report.is_some_and(|(boot, report)| {
+                let others = report.sources.iter().filter(|source| !is_holder(source)).count();
+                it.replica == Some(boot)
+                    && !it.holds(intent)
+                    && others >= report.sources_needed.into()
+            })
+        };
+        self.respondents.iter().filter(can_miss_it).count() < self.read_quorum
+    }
+
+    /// Whether a discarded intent provably had no effect, so that its request can be executed again.
+    /// Otherwise it may have committed before later writes replaced all of its records.
+    pub(super) fn has_aborted(&self, intent: &Intent) -> bool {
+        let never_applied = |it: &Respondent<'_>, boot| {
+            let Some((_, report)) = it.report.filter(|(sender, _)| *sender == boot) else {
+                return false;
+            };
+            intent.keys.iter().any(|(key, _)| match self.state(report, key).decided {
+                // A record can also be missing because it was evicted or handed on.
+                Version::NONE => self.bases[key] == Version::NONE && it.replica == Some(boot),
+                decided => decided < intent.version,
+            })
+        };
+        !self.is_quorum(intent, |it, boot| it.holds(intent) || !never_applied(it, boot))
+    }
+
+    /// Whether a witness that has not reported may return later with the transaction on its disk.
+    pub(super) fn may_return(&self, intent: &Intent) -> bool {
+        self.witnesses(intent).any(|(it, _)| it.is_gone && it.report.is_none())
+    }
+
+    /// The node that can send the newest decided record of `key`, and that record's version.
+    pub(super) fn source(&self, key: &KeyBuf) -> (Option<NodeKey>, Version) {
+        let available = self.states(key).filter(|(_, state)| state.stored == state.decided);
+        let newest = available.max_by_key(|(_, state)| state.decided);
+        newest.map_or((None, Version::NONE), |(node, state)| (Some(node), state.decided))
+    }
+
+    /// Whether some node can send the newest decided record of `key` that any node knows of.
+    pub(super) fn has_source(&self, key: &KeyBuf) -> bool {
+        let known = self.states(key).map(|(_, state)| state.decided);
+        self.source(key).1 >= known.fold(self.bases[key], Version::max)
+    }
+}
+
+impl Respondent<'_> {
+    fn holds(&self, intent: &Intent) -> bool {
+        self.report.is_some_and(|(_, report)| report.intents.contains(&intent.version))
+    }
+}

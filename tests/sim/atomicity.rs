@@ -1,0 +1,51 @@
+//! Multi-key writes are all-or-nothing under every fault. See `workload/transfers.rs`.
+//!
+//! ```text
+//! RINGLANE_SIM_FIRST=4711 RINGLANE_SIM_SEEDS=1 RINGLANE_SIM_TRACE=1 cargo test --test sim atomicity
+//! ```
+
+use crate::options::{Options, Sabotage};
+use crate::world::World;
+use crate::{run_seeds, setting};
+
+fn with_counters(seed: u64) -> Options {
+    Options {
+        transfers: true,
+        keeps_data: seed % 2 == 1,
+        limited_reads: false,
+        trace: setting("RINGLANE_SIM_TRACE").is_some(),
+        ..Options::of_seed(seed)
+    }
+}
+
+fn with_lists(seed: u64) -> Options {
+    let (keeps_memory, slice_work) = (seed % 4 == 1, (seed % 5 == 2).then_some(9));
+    Options { collections: true, shards: true, keeps_memory, slice_work, ..with_counters(seed) }
+}
+
+fn audit(count: u64, options: fn(u64) -> Options) {
+    let count = if cfg!(debug_assertions) { count / 20 } else { count };
+    let count = setting("RINGLANE_SIM_SEEDS").unwrap_or(count);
+    let totals = run_seeds(setting("RINGLANE_SIM_FIRST").unwrap_or(1), count, options).0;
+    println!("{count} seeds: {totals:?}");
+    assert!(totals.transactions > count * 20 && totals.recovered > 0 && totals.rolled_back > 0);
+}
+
+#[test]
+fn debits_equal_credits_whatever_fails() {
+    audit(400, with_counters);
+}
+
+#[test]
+fn each_job_is_in_exactly_one_list_whatever_fails() {
+    audit(200, with_lists);
+}
+
+#[test]
+fn a_half_applied_transaction_fails_the_audit() {
+    let sabotage = Some(Sabotage::SendHalfTransactions);
+    for options in [with_counters, with_lists] {
+        let run = |seed| World::run(seed, Options { sabotage, ..options(seed) }).err();
+        assert!((1..100).filter_map(run).any(|why| why.contains("Audit")));
+    }
+}
