@@ -79,6 +79,7 @@ mod commit;
 mod completion;
 mod congested;
 mod duties;
+mod execution;
 mod exports;
 mod flushing;
 mod forwarding;
