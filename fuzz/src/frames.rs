@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use ringlane_cluster::frame::{LinkFrameError, Opened};
 use ringlane_cluster::handshake::{
-    HEAD_BYTES, Handshake, HandshakeError, HandshakeStep, LinkSession, MESSAGE_BYTES_MAX, Party, VERSION,
+    HEAD_BYTES, Handshake, HandshakeError, HandshakeStep, LinkSession, MESSAGE_BYTES_MAX, Party,
+    VERSION,
 };
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::keys::{AuthKey, Keyring};

@@ -252,15 +252,7 @@ impl Core {
                 self.operations.push(collections::ticket_of(message));
                 continue;
             }
-            if IntentMessage::is_one(message) {
-                if let IntentMessage::Inquire { ticket, .. } | IntentMessage::Stage { ticket, .. } =
-                    IntentMessage::read(message).expect("own encoding")
-                {
-                    self.operations.push(ticket);
-                }
-                continue;
-            }
-            if TransactionMessage::is_one(message) {
+            if TransactionMessage::is_one(message) || IntentMessage::is_one(message) {
                 self.operations.push(transactions::operation_of(message));
                 continue;
             }

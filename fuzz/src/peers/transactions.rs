@@ -9,6 +9,14 @@ use super::*;
 
 /// The number under which the core has sent a message.
 pub(super) fn operation_of(message: &[u8]) -> u64 {
+    if IntentMessage::is_one(message) {
+        let (IntentMessage::Commit { version: Version(ticket), .. }
+        | IntentMessage::Inquire { ticket, .. }
+        | IntentMessage::Report { ticket, .. }
+        | IntentMessage::Stage { ticket, .. }) =
+            IntentMessage::read(message).expect("own encoding");
+        return ticket;
+    }
     let (TransactionMessage::Read { operation, .. }
     | TransactionMessage::Records { operation, .. }
     | TransactionMessage::Write { operation, .. }) =
