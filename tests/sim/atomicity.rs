@@ -42,6 +42,16 @@ fn each_job_is_in_exactly_one_list_whatever_fails() {
 }
 
 #[test]
+fn a_rollback_never_drops_the_last_copy_of_a_record() {
+    // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
+    // replaced all copies. 112 and 161: the only other replica had restarted empty.
+    for seed in [29, 98, 112, 320] {
+        run_seeds(seed, 1, with_counters);
+    }
+    run_seeds(160, 2, with_lists);
+}
+
+#[test]
 fn a_half_applied_transaction_fails_the_audit() {
     let sabotage = Some(Sabotage::SendHalfTransactions);
     for options in [with_counters, with_lists] {

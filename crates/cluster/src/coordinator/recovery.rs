@@ -287,7 +287,7 @@ impl Coordinator {
         recovery: &Recovery,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let (intents, tally) = (self.intents_at(point), self.tally(point, recovery));
+        let (intents, mut tally) = (self.intents_at(point), self.tally(point, recovery));
         for intent in &intents {
             let is_viable = intent.predecessors.iter().all(|it| !self.is_undecided(point, *it))
                 && intent
@@ -296,6 +296,7 @@ impl Coordinator {
                     .all(|(key, _)| turn.held_version(key.get()) >= intent.version);
             if tally.rule(intent, is_viable) == Ruling::Commit {
                 self.commit_intent(point, intent.version, turn);
+                tally.advance_bases(intent);
             }
         }
         for intent in &intents {
@@ -377,8 +378,11 @@ impl Coordinator {
             self.record_decision(intent, decision);
             self.counters.transactions_rolled_back += 1;
         }
-        let mut dropped = BTreeSet::new();
+        // Promises from before the abort may come from replicas that still hold an intent instead of
+        // the base. Waiting requests have to collect new ones.
+        let (mut dropped, newest) = (BTreeSet::new(), self.clock.next(turn.now));
         for (key, base) in &tally.bases {
+            self.fence_key(key.get(), newest);
             let stored = turn.held_version(key.get());
             // An earlier process may have dropped the record already.
             if self.is_undecided(point, stored) || stored < *base {

@@ -7,6 +7,7 @@ use crate::store::ReplicaStore;
 use crate::version::Version;
 use crate::view::Source;
 use ringlane_ring::Point;
+use ringlane_types::key::Key;
 
 impl Coordinator {
     /// Refuses all further writes of each entry's key up to the entry's version. False if a version
@@ -15,11 +16,15 @@ impl Coordinator {
         Entry::all(entries).all(|Entry { key, known, .. }| {
             let is_valid = self.clock.observe(known, turn.now).is_ok();
             if is_valid {
-                let fence = self.promises.fence(self.hash(key).to_bits(), known);
-                self.clock.pass(fence);
+                self.fence_key(key, known);
             }
             is_valid
         })
+    }
+
+    pub(super) fn fence_key(&mut self, key: Key<'_>, version: Version) {
+        let promised = self.promises.fence(self.hash(key).to_bits(), version);
+        self.clock.pass(promised);
     }
 
     /// Replies to an inquiry, in whichever view this core is.

@@ -82,7 +82,10 @@ impl Tally<'_> {
         let is_unchanged = |(it, boot): (&Respondent<'_>, Boot)| {
             it.replica == Some(boot) && it.report.is_none_or(|(sender, _)| sender == boot)
         };
-        if self.witnesses(intent).all(is_unchanged) {
+        // The replica that had a copy of the replaced records may have lost it.
+        let loses_base =
+            self.is_complete() && self.bases.iter().any(|(key, base)| self.source(key).1 < *base);
+        if !loses_base && self.witnesses(intent).all(is_unchanged) {
             let is_open = self.is_quorum(intent, |it, _| it.holds(intent) || it.report.is_none());
             return if is_open { Ruling::Wait } else { Ruling::Discard };
         }
@@ -93,12 +96,19 @@ impl Tally<'_> {
         if !self.is_complete() || self.respondents.iter().any(has_other_view) {
             return Ruling::Wait;
         }
-        let loses_base = |(key, _): &(KeyBuf, _)| self.source(key).1 < self.bases[key];
-        let should_stay = !self.has_conflict(intent) || intent.keys.iter().any(loses_base);
+        let should_stay = loses_base || !self.has_conflict(intent);
         if is_viable && should_stay && self.reaches_every_quorum(intent) {
             Ruling::Commit
         } else {
             Ruling::Discard
+        }
+    }
+
+    /// Makes the records of a committed intent the bases of its successors.
+    pub(super) fn advance_bases(&mut self, committed: &Intent) {
+        for (key, _) in &committed.keys {
+            let base = self.bases.get_mut(key).expect("every written key has a base");
+            *base = committed.version.max(*base);
         }
     }
 
