@@ -208,7 +208,8 @@ impl Core {
                 }
                 1 => {
                     let databases = Databases::from_bits(choices.number() as u16);
-                    self.engine.flush_everywhere_at(databases, self.now, self.now);
+                    let version = Version::at(self.now);
+                    self.engine.flush_everywhere_at(databases, self.now, version, self.now);
                 }
                 2 => {
                     self.engine.due_flush(self.now, &mut self.links);

@@ -14,6 +14,7 @@ use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::message::{WaitNote, Waiter};
+use ringlane_cluster::version::Version;
 use ringlane_config::ListenerKind;
 use ringlane_engine::{CensusAsker, PrefixCounters, Survey, Transaction};
 use ringlane_metrics::stats::slot_map::SlotMap;
@@ -157,6 +158,10 @@ pub enum CoreQuery {
     ResetCounters,
     /// At this time, invalidate everything stored there before it, on all nodes of the cluster.
     FlushAll(Databases, Instant),
+    /// Issue a version, which is newer than all of its writes.
+    NextVersion,
+    /// Like `FlushAll`, and also invalidate everything up to this version.
+    FlushUpTo(Databases, Instant, Version),
     /// Leave requests of clients alone until this time.
     Pause(Instant),
     /// Follow the settings of the node as they are now.
@@ -303,6 +308,8 @@ pub struct Slice {
 pub enum CoreReply {
     /// Done.
     Done,
+    /// The version that it has issued.
+    Version(Version),
     /// Its statistics.
     Stats(Box<CoreStats>),
     /// The survey of its keys; `None` if its walk has gone a slice further, and it is to be asked again.

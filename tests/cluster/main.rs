@@ -10,6 +10,7 @@ mod compact_protocol;
 mod counters;
 mod databases;
 mod failover;
+mod flushes;
 mod host_names;
 mod linearizability;
 mod link_encryption;

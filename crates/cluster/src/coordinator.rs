@@ -254,6 +254,7 @@ pub struct Coordinator {
     latest_writes: LatestWrites,
     /// The newest version up to which any database is flushed.
     flushed: Version,
+    barriers: flushing::Barriers,
     vouched: old_data::Vouched,
     transfers: RangeTransfers,
     range_source: RangeSource,
@@ -303,6 +304,7 @@ impl Coordinator {
             trackers: Trackers::default(),
             latest_writes: LatestWrites::default(),
             flushed: Version::NONE,
+            barriers: flushing::Barriers::default(),
             vouched: old_data::Vouched::default(),
             transfers: RangeTransfers::new(hasher()),
             range_source: RangeSource::default(),
@@ -538,6 +540,7 @@ impl Coordinator {
 
     /// Does what is due. To be called when the deadline has passed; harmless at any time.
     pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        self.run_barriers(turn.now, turn.effects);
         self.run_hedges(turn);
         self.run_checks(turn);
         self.look_at_backlogs(turn);

@@ -102,8 +102,8 @@ pub(super) struct ClusterPart {
     coordinator: Coordinator,
     answers: Answers,
     pub(crate) scripts: CoreScripts,
-    /// When a cluster-wide flush of each database is due.
-    flush_at: BTreeMap<Database, Instant>,
+    /// When a cluster-wide flush of each database is due, and its version.
+    flush_at: BTreeMap<Database, (Instant, Version)>,
     /// What was flushed here, of which other nodes' cores must be notified before any further
     /// request.
     unannounced: Option<Box<Flushed>>,
@@ -314,26 +314,37 @@ impl Engine {
         self.coordinator().map_or(0, Coordinator::forward_room)
     }
 
-    /// A client flushes `databases` at `at`, on all nodes: here at once if that is not in the future.
-    /// A later flush of a database replaces a pending one.
-    pub fn flush_everywhere_at(&mut self, databases: Databases, at: Instant, now: Instant) {
+    /// Flushes `databases` on all nodes at `at`; here at once if that is not in the future. A later
+    /// flush of a database replaces a pending one.
+    ///
+    /// The flush covers `version` and everything before `at`. That bound is the same on all cores,
+    /// however late they execute the flush, so none removes a write that follows it.
+    pub fn flush_everywhere_at(
+        &mut self,
+        databases: Databases,
+        at: Instant,
+        version: Version,
+        now: Instant,
+    ) {
         let cluster_part = self.cluster_part.as_mut().expect("the engine is in cluster mode");
-        cluster_part.flush_at.extend(databases.iter().map(|database| (database, at)));
+        cluster_part.coordinator.pass_version(version);
+        let version = version.max(Version(Version::at(at).0.saturating_sub(1)));
+        cluster_part.flush_at.extend(databases.iter().map(|database| (database, (at, version))));
         self.flush_if_due(now);
     }
 
     fn flush_if_due(&mut self, now: Instant) {
         let Some(cluster_part) = &mut self.cluster_part else { return };
-        let mut due = Databases::NONE;
-        cluster_part.flush_at.retain(|database, at| {
-            let waits = *at > now;
-            due = if waits { due } else { due.with(*database) };
-            waits
-        });
-        if due == Databases::NONE {
+        if cluster_part.flush_at.values().all(|(at, _)| *at > now) {
             return;
         }
-        let flushed = Flushed::of(due, cluster_part.coordinator.next_version(now));
+        let mut flushed = Flushed::NOTHING;
+        cluster_part.flush_at.retain(|database, (at, version)| {
+            if *at <= now {
+                flushed.add(&Flushed::of(Databases::only(*database), *version));
+            }
+            *at > now
+        });
         for told in [&mut cluster_part.unannounced, &mut cluster_part.unreported] {
             told.get_or_insert_default().add(&flushed);
         }
@@ -362,7 +373,7 @@ impl Engine {
     pub fn next_deadline(&self) -> Option<Instant> {
         let Some(cluster_part) = &self.cluster_part else { return self.transactions.next_flush() };
         let unreported = cluster_part.unreported.as_ref().map(|_| Instant::default());
-        let flush_at = cluster_part.flush_at.values().min().copied();
+        let flush_at = cluster_part.flush_at.values().map(|(at, _)| *at).min();
         let due = [cluster_part.coordinator.next_deadline(), flush_at, unreported];
         due.into_iter().flatten().min()
     }

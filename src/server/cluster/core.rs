@@ -124,6 +124,7 @@ impl CoreCluster {
             core.engine.coordinate(now, &mut self.links, |coordinator, turn| {
                 coordinator.tick(turn);
             });
+            core.end_barriers(mesh);
         }
         while let Some(peer) = self.links.next_roomy() {
             core.engine.coordinate(now, &mut self.links, |coordinator, turn| {

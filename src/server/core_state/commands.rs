@@ -13,6 +13,7 @@ use crate::server::node::Node;
 use crate::server::shared_snapshots::SaveTicket;
 use crate::server::{process_stats, topology};
 use listings::{CONNECTIONS_AT_ONCE, Listed, Listing};
+use ringlane_cluster::version::Version;
 use ringlane_engine::{PrefixCounters, Survey, Transaction};
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::rates::OutcomeHistory;
@@ -36,6 +37,7 @@ use ringlane_types::time::Instant;
 
 mod channel_queries;
 pub(super) mod clients;
+mod cluster_flush;
 mod keys;
 #[cfg(test)]
 pub(super) mod later;
@@ -97,6 +99,7 @@ impl PendingCommand {
 enum Gather {
     /// Answer with this once all have confirmed.
     Acknowledge(AdminAnswer),
+    Flush(cluster_flush::ClusterFlush),
     Stats(Topic),
     /// INFO with these sections, in Redis' cluster mode or not.
     Info(Vec<u8>, bool),
@@ -144,6 +147,7 @@ impl Gather {
 
 #[derive(Default)]
 struct Collected {
+    newest: Version,
     stats: Vec<(u32, CoreStats)>,
     prefixes: PrefixCounters,
     survey: Survey,
@@ -308,9 +312,10 @@ impl CoreState {
                 self.counters = Default::default();
                 CoreReply::Done
             }
-            CoreQuery::FlushAll(databases, at) => {
-                self.engine.flush_everywhere_at(databases, at, self.now);
-                CoreReply::Done
+            CoreQuery::NextVersion => CoreReply::Version(self.next_version()),
+            CoreQuery::FlushAll(databases, at) => self.flush_up_to(databases, at, Version::NONE),
+            CoreQuery::FlushUpTo(databases, at, version) => {
+                self.flush_up_to(databases, at, version)
             }
             CoreQuery::Pause(until) => {
                 self.paused_until = until;
@@ -364,6 +369,7 @@ impl CoreState {
         let collected = &mut command.collected;
         match reply {
             CoreReply::Done | CoreReply::Survey(None) => {}
+            CoreReply::Version(version) => collected.newest = collected.newest.max(version),
             CoreReply::Survey(Some(survey)) => collected.survey.add(&survey),
             CoreReply::Stats(stats) => collected.stats.push((from, *stats)),
             CoreReply::Prefixes(prefixes) => collected.prefixes.add(&prefixes),
@@ -387,7 +393,7 @@ impl CoreState {
             }
         }
         command.waiting -= 1;
-        if command.waiting == 0 {
+        if command.waiting == 0 && !self.continue_flush(number, mesh) {
             let command = self.node_commands.pending.remove(number as usize);
             let has_collected = command.kind.collects_statistics();
             self.complete_command(command);
@@ -416,12 +422,13 @@ impl CoreState {
 
     fn complete_command(&mut self, command: PendingCommand) {
         let PendingCommand { token, sequence, kind, collected, .. } = command;
-        let Collected { mut stats, prefixes, survey, subscribers, is_found, reassigned } =
+        let Collected { mut stats, prefixes, survey, subscribers, is_found, reassigned, .. } =
             collected;
         stats.sort_by_key(|(core, _)| *core);
         let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
         let answer = match kind {
             Gather::Acknowledge(answer) => answer,
+            Gather::Flush(_) => AdminAnswer::Done,
             Gather::Reassign => answer_reassign(reassigned),
             Gather::Redirect(redirect) => {
                 return self.begin_redirect(ReplyTo { token, sequence }, &redirect, is_found);

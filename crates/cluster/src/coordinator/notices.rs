@@ -156,6 +156,8 @@ impl Coordinator {
         let former = std::mem::replace(self, new);
         self.topology = former.topology.restarted(boot);
         self.clock = former.clock;
+        self.barriers = former.barriers;
+        self.timers.bring_forward(Timer::Barriers, turn.now);
         self.counters = former.counters;
         self.operations = former.operations;
         assert!(self.view().is_none(), "a new boot is a member of nothing yet");

@@ -99,10 +99,12 @@ impl Coordinator {
             | NodeMessage::Listing { .. }
             | NodeMessage::Compared { .. }
             | NodeMessage::Want { .. } => anti_entropy.on_message(from, message, shared, turn),
-            NodeMessage::Flush { ref flushed } => {
-                if self.clock.observe(flushed.newest(), turn.now).is_ok() {
-                    self.flush(flushed, turn);
-                }
+            NodeMessage::Flush { ref flushed } => self.flush_requested(from, None, flushed, turn),
+            NodeMessage::FlushRequest { ticket, ref flushed } => {
+                self.flush_requested(from, Some(ticket), flushed, turn);
+            }
+            NodeMessage::FlushReply { ticket, newest } => {
+                self.flush_replied(from, ticket, newest, turn.now);
             }
             NodeMessage::Publish { is_shard, channel, message } => {
                 let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };

@@ -7,6 +7,8 @@ pub(super) enum Timer {
     Checks,
     /// A read may be late.
     Hedges,
+    /// A flush's barrier is to be sent, or ends.
+    Barriers,
     /// A part of a range is to be requested.
     Pulls,
     /// A former holder that is waited for will have been dead for too long.

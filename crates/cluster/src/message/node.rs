@@ -94,6 +94,20 @@ pub enum NodeMessage<'b> {
         /// The databases and versions.
         flushed: Flushed,
     },
+    /// Like [`NodeMessage::Flush`], but the receiver replies. Since link version 18.
+    FlushRequest {
+        /// Identifies the sender's barrier.
+        ticket: u64,
+        /// The databases and versions; empty if the sender only needs the reply.
+        flushed: Flushed,
+    },
+    /// The sender has applied a [`NodeMessage::FlushRequest`].
+    FlushReply {
+        /// The ticket of the request.
+        ticket: u64,
+        /// The newest version that the sender has issued or observed.
+        newest: Version,
+    },
     /// The keys that the sender's clients ask for most.
     HotKeys {
         /// A key with its database, and its requests per minute, u32, for each.
@@ -208,6 +222,16 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 8);
                 flushed.write(out);
             }
+            NodeMessage::FlushRequest { ticket, flushed } => {
+                out.put_u8(NODE_TAGS + 160);
+                out.put_u64(*ticket);
+                flushed.write(out);
+            }
+            NodeMessage::FlushReply { ticket, newest } => {
+                out.put_u8(NODE_TAGS + 161);
+                out.put_u64(*ticket);
+                out.put_u64(newest.0);
+            }
             NodeMessage::HotKeys { rates } => {
                 out.put_u8(NODE_TAGS + 10);
                 out.put(rates);
@@ -302,6 +326,13 @@ impl<'b> NodeMessage<'b> {
                 NodeMessage::Horizon { lineage, before, gap: TombstoneGap { horizon, ended } }
             }
             24 => NodeMessage::Wait(WaitNote::read(&mut reader)?),
+            160 => {
+                let (ticket, flushed) = (reader.u64()?, Flushed::read(&mut reader)?);
+                NodeMessage::FlushRequest { ticket, flushed }
+            }
+            161 => {
+                NodeMessage::FlushReply { ticket: reader.u64()?, newest: Version(reader.u64()?) }
+            }
             _ => return Err(CodecError::Unknown),
         };
         reader.end()?;

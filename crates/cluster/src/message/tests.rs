@@ -88,6 +88,8 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
             flushed: Flushed::of(Databases::ALL, Version(4)),
             hot: &[],
         },
+        NodeMessage::FlushRequest { ticket: 1, flushed: crate::flushed::Flushed::NOTHING },
+        NodeMessage::FlushReply { ticket: 1, newest: Version(2) },
         NodeMessage::Pull { epoch: 1, cursor: 2, bytes_max: 3 },
         NodeMessage::Pulled { epoch: 1, cursor: 2, next: Some(3), merges: b"m", expected_bytes: 0 },
         NodeMessage::Pulled { epoch: 1, cursor: 2, next: None, merges: b"", expected_bytes: 0 },

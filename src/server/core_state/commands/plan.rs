@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Gather;
 use super::channel_queries::ChannelsWalk;
 use super::clients::ClientsWalk;
+use super::cluster_flush::ClusterFlush;
 use super::keys::{KeysWalk, RandomKeyWalk};
 use super::resp_queries;
 use super::walks::Walk;
@@ -142,8 +143,8 @@ impl CoreState {
         if self.engine.coordinator().is_none() {
             return CommandPlan::Flush(databases, at);
         }
-        let query = CoreQuery::FlushAll(databases, at);
-        CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), query)
+        let flush = ClusterFlush::new(databases, at, self.now);
+        CommandPlan::AskOne(Gather::Flush(flush), CoreQuery::NextVersion)
     }
 
     /// Plans the answer to a client that has just logged in.
