@@ -66,7 +66,7 @@ impl Acceptors {
     /// Rearms listeners that could not accept, after a pause: doing so at once would spin as long
     /// as no descriptor is available.
     pub(super) fn resume(&mut self, net: &mut NetRing, now: Instant) {
-        if now.since(self.paused_at) < ACCEPT_PAUSE {
+        if now.distance(self.paused_at) < ACCEPT_PAUSE {
             return;
         }
         for listener in self.paused.drain(..) {

@@ -39,6 +39,7 @@ use ringlane_types::time::Instant;
 mod announcements;
 mod answers;
 mod blocking;
+mod clock_steps;
 mod commands;
 mod layers;
 mod messages;
@@ -107,6 +108,8 @@ pub(super) struct CoreState {
     pub(super) scratch: Rc<Bump>,
     pub(super) connections: ConnectionTable,
     pub(super) now: Instant,
+    /// The forward steps of the clock that this core has accounted for.
+    skipped_millis: u64,
     /// Until then requests of clients wait: CLIENT PAUSE, or the queue of the log is full.
     paused_until: Instant,
     /// So much waits for the log that transactions and requests of other cores wait too.
@@ -200,6 +203,7 @@ impl CoreState {
             scratch: Rc::new(Bump::new()),
             connections: ConnectionTable::default(),
             now,
+            skipped_millis: 0,
             paused_until: Instant::default(),
             is_log_overrun: false,
             edge_stats: EdgeStats::default(),
@@ -276,7 +280,7 @@ impl CoreState {
     /// Starts a turn.
     pub(super) fn begin_turn(&mut self, (now, micros): (Instant, u32)) {
         self.time_turn(micros, now != self.now);
-        self.now = now;
+        self.set_time(now);
         self.stopwatch.begin_turn(micros);
         (self.hand_over, self.slow_entries) = (None, 0);
         self.turn_left = TURN_REQUESTS;

@@ -66,6 +66,12 @@ pub struct QuotaShare {
 }
 
 impl Quotas {
+    /// Forgets the requests that have been counted against rates.
+    pub(super) fn forgive_rates(&self) {
+        let owners = self.0.lock().expect("a panic ends the process");
+        owners.usage.values().for_each(|usage| usage.earned_at.store(0, Relaxed));
+    }
+
     /// Counts a connection of `owner`, unless it has `max` already.
     pub(super) fn join(&self, owner: Owner, max: Option<u32>, now: Instant) -> Option<QuotaShare> {
         let mut owners = self.0.lock().expect("a panic ends the process");

@@ -63,12 +63,10 @@ impl Recovered {
     }
 
     /// Why [`Self::finish`] will drop the loaded records, if it will.
-    pub(super) fn rejection(&self, now: Instant) -> Option<&'static str> {
+    pub(super) fn rejection(&self) -> Option<&'static str> {
         let state = self.state();
-        state.fault.or(match state.provenance.as_ref().or(state.lost.as_ref()) {
-            Some(provenance) => provenance.is_ahead_of(now).then_some("it is ahead of the clock"),
-            None => Some("the cluster that it belongs to is unknown"),
-        })
+        let is_unknown = state.provenance.is_none() && state.lost.is_none();
+        state.fault.or(is_unknown.then_some("the cluster that it belongs to is unknown"))
     }
 
     /// Hands a core the provenance of what it has loaded. It drops that if it cannot be used.
@@ -82,9 +80,6 @@ impl Recovered {
             *loaded = loaded.clone().and(&lost).unwrap_or_else(|| loaded.clone());
         }
         provenance.iter_mut().filter(|_| *is_partial).for_each(Provenance::mark_partial);
-        if *cores_done == 0 && provenance.as_ref().is_some_and(|it| it.is_ahead_of(now)) {
-            *fault = Some("it was saved with a clock more than 30 s ahead of the current time");
-        }
         provenance.take_if(|_| fault.is_some());
         if provenance.is_none() && engine.shard.record_count() > 0 {
             let why = fault.unwrap_or("the cluster that it belongs to is unknown");
@@ -92,6 +87,21 @@ impl Recovered {
         }
         engine.restore(provenance.as_mut(), now);
         *cores_done += 1;
+    }
+
+    /// Refuses data whose versions are so far ahead of the clock that no node would accept them.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start.
+    pub(super) fn check_clock(&self, now: Instant) -> Result<(), String> {
+        let state = self.state();
+        let ahead = state.provenance.iter().chain(&state.lost).find(|it| it.is_ahead_of(now));
+        let Some(provenance) = ahead else { return Ok(()) };
+        let seconds = provenance.latest_time().since(now).as_secs();
+        Err(format!(
+            "the stored data is {seconds} s ahead of this node's time: correct the system clock and \
+             start again; if the clock is right, wait that long, or move the data away to start empty"
+        ))
     }
 
     /// Whether so many cores have finished.

@@ -92,7 +92,7 @@ impl Sending {
 
     /// Sends what is due, arms receives, closes what is finished.
     pub(super) fn send(&mut self, core: &mut CoreState, net: &mut NetRing) {
-        let beside_short = core.now.since(self.short_sent) < SHORT_EXPECTED;
+        let beside_short = core.now.distance(self.short_sent) < SHORT_EXPECTED;
         self.bytes_left = if beside_short { TURN_SEND_BYTES_BESIDE_SHORT } else { TURN_SEND_BYTES };
         while let Some(index) = core.agenda.deferred.pop() {
             core.mark_dirty(index);

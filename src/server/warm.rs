@@ -41,6 +41,8 @@ use reinserting::{ReadOutcome, Reinsertion};
 
 /// A start waits for a clock that is no more than this behind that of the last process.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(1);
+/// The same in a cluster, whose time may be this far ahead of a member's system clock.
+const CLUSTER_CLOCK_PATIENCE: Duration = Duration::from_secs(30);
 /// What a new memory may be ahead of the pages that the old one has given back.
 const REINSERTION_SLACK_BYTES: u64 = 64 << 20;
 
@@ -274,7 +276,8 @@ fn judge(
     let places = old.cores[0].notes().places;
     old.cores.iter_mut().filter(|it| it.notes().places != places).for_each(LastingMemory::condemn);
     let (clock, seen) = (Clock::start(), old.seen());
-    if (Duration::from_millis(1)..CLOCK_PATIENCE).contains(&seen.since(clock.now())) {
+    let patience = if config.cluster.is_some() { CLUSTER_CLOCK_PATIENCE } else { CLOCK_PATIENCE };
+    if (Duration::from_millis(1)..patience).contains(&seen.since(clock.now())) {
         std::thread::sleep(seen.since(clock.now()));
     }
     let given = MemoryCircumstances {

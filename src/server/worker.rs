@@ -394,6 +394,7 @@ impl Worker {
         self.acceptors.resume(&mut self.net, self.core.now);
         if self.doorbell == 0 {
             self.core.node.log_withheld();
+            self.core.follow_system_clock();
         }
         let core = &mut self.core;
         core.edge_stats.stale_completions = self.net.stale_completions();

@@ -4,6 +4,7 @@
 mod admin;
 mod atomicity;
 mod blocking_commands;
+mod clocks;
 mod collections;
 mod commands;
 mod compact_protocol;

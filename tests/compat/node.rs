@@ -2,12 +2,11 @@
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use ringlane::server::host::HostFacts;
-use ringlane_harness::{Client, Server, free_port, http, repository, ringlane, scratch_dir};
+pub use ringlane_harness::ShiftedClock;
+use ringlane_harness::{Client, Server, free_port, http, repository, ringlane_by, scratch_dir};
 
 /// The Unix time at which every fixture is written, whatever the real date.
 pub const RECORDED_AT: u64 = 1_800_000_000;
@@ -21,25 +20,6 @@ pub fn scratch() -> PathBuf {
     thread_local!(static TEST: String = std::thread::current().name().unwrap().replace("::", "-"));
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     TEST.with(|test| scratch_dir(&format!("compat/{test}-{number}")))
-}
-
-/// A wall clock for servers, implemented by `shifted_clock.c`.
-pub struct ShiftedClock {
-    library: PathBuf,
-    shift: i64,
-}
-
-impl ShiftedClock {
-    /// A clock that shows this Unix time now.
-    pub fn at(seconds: u64) -> Self {
-        let library = scratch().join("shifted_clock.so");
-        let source = repository().join("tests/compat/shifted_clock.c");
-        let mut compiler = Command::new("cc");
-        compiler.args(["-Wall", "-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl");
-        assert!(compiler.status().expect("Rust needs cc to link").success());
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-        Self { library, shift: seconds.cast_signed() - now.cast_signed() }
-    }
 }
 
 /// A server with an admin port.
@@ -80,10 +60,8 @@ impl Node {
     /// relative paths start at the repository.
     fn spawn(clock: &ShiftedClock, cores: usize, flags: &str) -> Self {
         let (port, admin) = (free_port(), format!("127.0.0.1:{}", free_port()));
-        let mut command = ringlane();
+        let mut command = ringlane_by(&clock.prefix());
         command.current_dir(repository());
-        command.env("LD_PRELOAD", &clock.library);
-        command.env("CLOCK_SHIFT_SECONDS", clock.shift.to_string());
         command.args(["--listen", "127.0.0.1", "--port", &port.to_string(), "--admin", &admin]);
         command.args(["--cpus", &vec![first_cpu(); cores].join(","), "--busy-poll", "0"]);
         command.args(["--max-connections", "64"]).args(flags.split_whitespace());

@@ -11,6 +11,7 @@ mod blocking_commands;
 mod cli;
 mod client_tracking;
 mod clients;
+mod clocks;
 mod collections;
 mod compact_protocol;
 mod data_integrity;

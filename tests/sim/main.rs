@@ -19,6 +19,7 @@
 mod agenda;
 mod atomicity;
 mod checks;
+mod clocks;
 mod collections;
 mod disk;
 mod engine;
@@ -418,6 +419,16 @@ fn copies_of_a_dead_node_are_made_again_before_the_next_one_dies() {
 fn copies_that_are_reported_and_not_made_are_missed() {
     let lose = |seed| World::lose_one_after_the_other(seed, Some(Sabotage::SendNoCopies));
     println!("{}", (1..10).find_map(|seed| lose(seed).err()).expect("it is found out"));
+}
+
+#[test]
+fn no_acknowledged_write_is_lost_while_system_clocks_step() {
+    let count = setting("RINGLANE_SIM_SEEDS").map_or(8, |seeds| seeds.div_ceil(10));
+    run_seeds(1, count, |seed| Options {
+        cluster_time: true,
+        skew_max: 5000,
+        ..Options::of_seed(seed)
+    });
 }
 
 #[test]

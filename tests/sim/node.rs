@@ -25,6 +25,7 @@ use ringlane_types::program::Program;
 use ringlane_types::request::{Consistency, Marks, Response};
 use ringlane_types::time::Instant;
 
+use crate::clocks::Clocks;
 use crate::options::Sabotage;
 use crate::store::SimStore;
 
@@ -106,6 +107,8 @@ pub struct Node {
     pub address: SocketAddr,
     /// Milliseconds by which its clock is ahead, or behind.
     pub skew: i64,
+    /// Its clocks, if it keeps cluster time. Otherwise `skew` never changes.
+    pub clocks: Option<Clocks>,
     pub governor: Governor,
     pub cores: Vec<Core>,
     pub hash_seed: u64,
@@ -291,6 +294,7 @@ impl Node {
             boot,
             address,
             skew,
+            clocks: None,
             cores,
             hash_seed: seed,
             hash_secret: secret,
@@ -324,7 +328,8 @@ impl Node {
 
     /// The node's own time.
     pub fn time(&self, now: Instant) -> Instant {
-        Instant::from_millis(now.as_millis().saturating_add_signed(self.skew))
+        let skewed = Instant::from_millis(now.as_millis().saturating_add_signed(self.skew));
+        self.clocks.as_ref().map_or(skewed, |clocks| clocks.read(now).time)
     }
 
     /// When it wants to be woken, in the world's time.
@@ -375,6 +380,8 @@ impl Node {
         wants: &mut Wants,
     ) {
         let mut effects = Vec::new();
+        self.clocks.iter().for_each(|clocks| self.governor.set_clocks(clocks.read(now)));
+        self.skew = self.time(now).millis_after(now);
         self.governor.handle(event, self.time(now), &mut effects);
         for effect in effects {
             match effect {
@@ -409,6 +416,12 @@ impl Node {
                             turn.store.mark(coordinator.provenance(horizon));
                         });
                     }
+                }
+                governor::GovernorEffect::AdjustClock(adjustment) => {
+                    let step =
+                        self.clocks.as_mut().expect("they were read").adjust(adjustment, now);
+                    self.cores.iter_mut().for_each(|core| core.coordinator.clock_skipped(step));
+                    self.skew = self.time(now).millis_after(now);
                 }
                 governor::GovernorEffect::Superseded { .. } => self.running = false,
                 governor::GovernorEffect::DataRejected(_) => {}

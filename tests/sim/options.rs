@@ -75,6 +75,9 @@ pub struct Options {
     /// Databases whose keys are kept together.
     pub pinned: Databases,
     pub skew_max: i64,
+    /// Whether nodes keep cluster time, while their system clocks step. Otherwise each keeps its
+    /// skew, as with link version 17.
+    pub cluster_time: bool,
     pub faults: bool,
     /// Whether the nodes keep their records in real shards.
     pub shards: bool,
@@ -134,6 +137,7 @@ impl Options {
             cores: random.random_range(1..3),
             ring_hash: if seed % 7 < 3 { RingHash::Slots } else { RingHash::Xxh3 },
             skew_max: random.random_range(0..3) * 1500,
+            cluster_time: false,
             faults: random.random_range(0..20) != 0,
             shards: random.random_range(0..3) == 0,
             congested_per_mille: [0, 5, 50][random.random_range(0..3)],

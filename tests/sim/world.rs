@@ -24,6 +24,7 @@ use crate::node::{Answer, Node, Wants};
 use crate::options::{Figures, Options};
 use crate::workload::{Kind, Workload};
 
+mod clocks;
 mod copies;
 mod faults;
 mod outages;

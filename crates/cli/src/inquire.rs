@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::{Args, Subcommand};
+use ringlane_cluster::governor::SKEW_WARNING_MILLIS;
 use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 
@@ -200,6 +201,13 @@ impl Cluster {
                 of("address"),
                 of("settled"),
             );
+        }
+        for (id, member) in &self.members {
+            let skew = member.get("clock_skew_ms").and_then(|millis| millis.parse::<i64>().ok());
+            if let Some(millis) = skew.filter(|it| it.saturating_abs() > SKEW_WARNING_MILLIS) {
+                let seconds = millis as f64 / 1000.0;
+                let _ = writeln!(text, "warning: the system clock of {id} is {seconds:+.1} s off");
+            }
         }
         text
     }

@@ -30,6 +30,7 @@ use super::view::View;
 use ringlane_ring::RingParameters;
 use ringlane_types::time::Instant;
 
+mod clock_sync;
 mod event;
 mod founding;
 mod hot_list;
@@ -54,6 +55,7 @@ mod tests;
 mod upgrading;
 mod vouching;
 
+pub use clock_sync::SKEW_WARNING_MILLIS;
 pub use event::{GovernorEffect, GovernorEvent, LogLine, MemberStatus};
 use founding::Founding;
 pub use hot_list::{HOT_KEYS_REPORTED, KeyRates};
@@ -129,6 +131,7 @@ pub struct Governor {
     /// The last round in which no majority of the members was alive.
     majority_since: Instant,
     flushed: Flushed,
+    clock_sync: clock_sync::ClockSync,
     round_at: Instant,
     request_chain_at: Instant,
     /// Until this node has a cluster; never for one that is to join another history.
@@ -177,6 +180,7 @@ impl Governor {
             decided_at: Instant::default(),
             majority_since: Instant::default(),
             flushed: Flushed::NOTHING,
+            clock_sync: clock_sync::ClockSync::default(),
             round_at: Instant::default(),
             request_chain_at: Instant::default(),
             founding: None,
@@ -328,6 +332,7 @@ impl Governor {
     /// Re-evaluates all goals, and reports this node's status.
     fn round(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
         self.round_at = now.after(ROUND_PERIOD);
+        self.steer_clock(effects);
         self.watch_horizon(now, effects);
         self.found_cluster(now, effects);
         self.vouch(now, effects);
@@ -480,7 +485,7 @@ impl Governor {
         effects: &mut Vec<GovernorEffect>,
     ) {
         match message {
-            NodeMessage::Consensus(ConsensusMessage::Chain(_)) if self.returning.is_alone() => {}
+            NodeMessage::Consensus(ConsensusMessage::Chain(_)) if !self.may_learn_roster() => {}
             NodeMessage::Consensus(message) => {
                 // A late message must not add a node that has left or is gone.
                 if let ConsensusMessage::RequestChange(RosterChange::Add(member)) = &message
@@ -524,6 +529,7 @@ impl Governor {
                 self.gap_told((lineage, gap), now, effects);
                 self.horizon_told((lineage, before), now, effects)
             }
+            NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             NodeMessage::Replicated { since, until } => {
                 self.member_replicated(from, Replicated { since, until });

@@ -76,6 +76,11 @@ impl<V, S: BuildHasher + Clone> KeyMap<V, S> {
         self.databases.clear();
     }
 
+    /// All values.
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
+        self.databases.values_mut().flat_map(HashMap::values_mut)
+    }
+
     /// All keys with their values.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Key<'_>, &V)> {
         self.databases.iter().flat_map(|(&database, values)| {

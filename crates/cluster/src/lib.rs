@@ -38,5 +38,6 @@ pub mod roster;
 pub mod roster_consensus;
 pub mod store;
 mod timers;
+pub mod timescale;
 pub mod version;
 pub mod view;

@@ -84,10 +84,15 @@ impl Provenance {
         Version::at(self.newest.max(self.flushed.newest()).instant().after(UNRECORDED_MAX))
     }
 
+    /// The latest time that the data mentions.
+    pub fn latest_time(&self) -> Instant {
+        let newest = self.newest.max(self.flushed.newest()).instant().after(UNRECORDED_MAX);
+        newest.max(self.current_until).max(self.horizon)
+    }
+
     /// Whether it is so far ahead of the clock that no node would take its versions.
     pub fn is_ahead_of(&self, now: Instant) -> bool {
-        let newest = self.newest.max(self.flushed.newest()).instant().after(UNRECORDED_MAX);
-        newest.max(self.current_until).max(self.horizon) > now.after(CLOCKS_DIFFER_MAX)
+        self.latest_time() > now.after(CLOCKS_DIFFER_MAX)
     }
 
     /// Appends it to a message or a file.

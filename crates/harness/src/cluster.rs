@@ -86,6 +86,12 @@ impl Node {
 
     /// Starts the process and waits until it accepts clients.
     pub fn start(&mut self) {
+        let address = self.address();
+        self.spawn().wait_until_listening(address);
+    }
+
+    /// Starts the process, which may refuse to run.
+    pub fn spawn(&mut self) -> &mut Process {
         // The kernel closes the listeners of a ring some time after its process has ended.
         if self.was_killed {
             let is_closed =
@@ -107,8 +113,7 @@ impl Node {
         }
         self.forget_process();
         self.stopped = false;
-        let address = self.address();
-        self.process.insert(Process::spawn(&mut command)).wait_until_listening(address);
+        self.process.insert(Process::spawn(&mut command))
     }
 
     /// The running process.

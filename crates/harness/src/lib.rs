@@ -28,6 +28,7 @@ pub mod reference;
 pub mod requirements;
 pub mod resp;
 mod server;
+mod shifted_clock;
 pub mod steered_disk;
 pub mod strace;
 pub mod transcript;
@@ -41,6 +42,7 @@ pub use ports::{free_port, free_ports, loopback};
 pub use process::{Process, full_pipe, ringlane, ringlane_by, signal};
 pub use requirements::has_tool;
 pub use server::Server;
+pub use shifted_clock::ShiftedClock;
 pub use wait::{PATIENCE, wait_for};
 
 /// Whether tests check their limits on time and memory. `RINGLANE_FIGURES=shown` turns the checks

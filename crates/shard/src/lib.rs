@@ -49,6 +49,7 @@ mod record;
 mod region;
 mod removal;
 mod replaying;
+mod rewind;
 mod saved_records;
 mod saving;
 mod sizes;

@@ -64,6 +64,30 @@ fn a_stored_value_is_read_back() {
 }
 
 #[test]
+fn deadlines_hold_when_the_time_is_set_back() {
+    let mut bench = Bench::new();
+    let set = |bench: &mut Bench, key: &str, millis| {
+        let deadline = Deadline::from_millis(millis);
+        bench.run(key, Operation::Store(Store { deadline, ..Store::set(b"v") }));
+    };
+    // The last deadline no longer fits the code for milliseconds after the step.
+    let kept = [("near", START + 5000), ("far", START + 2_147_480_000)];
+    kept.iter().for_each(|(key, millis)| set(&mut bench, key, *millis));
+    set(&mut bench, "expired", START + 10);
+    bench.now = Instant::from_millis(START - 60_000);
+    bench.shard.rewind(Instant::from_millis(START + 10), bench.now);
+    assert_eq!(bench.get("expired"), None);
+    set(&mut bench, "new", START - 59_000);
+    for (key, millis) in [("new", START - 59_000), kept[0], kept[1]] {
+        bench.now = Instant::from_millis(millis - 1);
+        bench.shard.maintain(bench.now, 100);
+        assert!(bench.get(key).is_some(), "{key}");
+        bench.now = Instant::from_millis(millis);
+        assert_eq!(bench.get(key), None, "{key}");
+    }
+}
+
+#[test]
 fn every_value_length_survives() {
     let mut bench = Bench::new();
     for bytes in [0, 1, 100, 4095, 4096, 5000, 32_000, 32_768, 40_000, 65_000] {

@@ -96,6 +96,24 @@ impl TtlWheel {
         self.tick = tick;
     }
 
+    /// Sets the wheel's time back from `former` to `now`, and links every item again. Items that
+    /// had expired stay expired.
+    pub(super) fn rewind(&mut self, memory: &mut [u8], former: Instant, now: Instant) {
+        let old = std::mem::replace(self, Self::new());
+        self.tick = old.tick.min(now.as_millis() / TICK_MILLIS);
+        for mut next in old.heads.iter().copied() {
+            while next != 0 {
+                let item = ItemRef(next);
+                next = item::next(memory, item);
+                let due = old.deadline(item::deadline_code(memory, item));
+                let due = if due.is_past(former) { Deadline::PAST } else { due };
+                item::set_deadline_code(memory, item, deadline::encode(due, self.base_millis()));
+                self.link(memory, item);
+            }
+        }
+        assert!(self.by_database == old.by_database, "every item is linked again");
+    }
+
     /// Appends the heads of its lists and its counts.
     pub(super) fn summarize(&self, summary: &mut Vec<u64>) {
         summary.extend(self.heads.iter().map(|head| u64::from(*head)).chain(self.by_database));

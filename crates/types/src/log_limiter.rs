@@ -42,6 +42,8 @@ pub enum LogKind {
     BadFrame,
     /// A circuit breaker opened or closed.
     Breaker,
+    /// A system clock differs from the node's time.
+    Clock,
     /// Connections of clients could not be accepted.
     Accept,
     /// Connections of other nodes could not be accepted.
@@ -70,7 +72,7 @@ pub enum LogKind {
 
 impl LogKind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [LogKind; 19] = [
+    pub const ALL: [LogKind; 20] = [
         LogKind::Refused,
         LogKind::RefusedBy,
         LogKind::Members,
@@ -78,6 +80,7 @@ impl LogKind {
         LogKind::Link,
         LogKind::BadFrame,
         LogKind::Breaker,
+        LogKind::Clock,
         LogKind::Accept,
         LogKind::AcceptNode,
         LogKind::AcceptAdmin,
@@ -102,6 +105,7 @@ impl LogKind {
             LogKind::Link => "link",
             LogKind::BadFrame => "bad-frame",
             LogKind::Breaker => "breaker",
+            LogKind::Clock => "clock",
             LogKind::Accept => "accept",
             LogKind::AcceptNode => "accept-node",
             LogKind::AcceptAdmin => "accept-admin",
@@ -126,6 +130,7 @@ impl LogKind {
             LogKind::Gossip => "datagrams that could not be sent or received",
             LogKind::Link => "links that could not be established",
             LogKind::BadFrame => "links that were closed",
+            LogKind::Clock => "clock skew",
             LogKind::Breaker => "paused and resumed nodes",
             LogKind::Accept => "connections that could not be accepted",
             LogKind::AcceptNode => "node connections that could not be accepted",
@@ -160,7 +165,7 @@ struct Window {
 
 impl Window {
     fn is_over(&self, now: Instant) -> bool {
-        now.since(self.since) >= SPAN
+        now.distance(self.since) >= SPAN
     }
 
     /// Restarts the window if it is over. The suppressed count remains, to be reported.

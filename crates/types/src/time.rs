@@ -2,7 +2,7 @@
 //!
 //! One turn of a core uses one [`Instant`], so everything decided in that turn agrees about what
 //! has expired. Instants count Unix milliseconds: absolute expiry times of the wire need no second
-//! clock, and a deadline means the same on every node (up to their clock skew).
+//! clock, and a deadline means the same on every node, because members share one cluster time.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Unix times. The rule and the number are memcached's.
 pub const EXPTIME_RELATIVE_MAX_SECONDS: i64 = 60 * 60 * 24 * 30;
 
-/// A moment, in Unix milliseconds. The edge advances it monotonically, once per turn.
+/// A moment, in Unix milliseconds. The edge advances it once per turn. It goes back only on a
+/// standalone node whose system clock is set back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);
 
@@ -47,6 +48,17 @@ impl Instant {
     /// The span from `earlier` to here; zero when `earlier` is later.
     pub const fn since(self, earlier: Instant) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+
+    /// The span between two moments in either order. A pause that is measured with it also ends
+    /// when the time is set back.
+    pub const fn distance(self, other: Instant) -> Duration {
+        Duration::from_millis(self.0.abs_diff(other.0))
+    }
+
+    /// Milliseconds from `other` to here; negative when `other` is later.
+    pub const fn millis_after(self, other: Instant) -> i64 {
+        self.0.wrapping_sub(other.0) as i64
     }
 }
 

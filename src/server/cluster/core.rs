@@ -67,7 +67,7 @@ impl CoreCluster {
                 message_bytes_max: frame_bytes_max(&node.config, cluster) as usize,
                 bytes_max: (cluster.link_bytes_max / node.config.core_count() as u64) as usize,
             },
-            node.clock,
+            node.clock.clone(),
         );
         let (commands, never) = (VecDeque::new(), Instant::default());
         Some(Self { core, node: node.clone(), links, commands, report_at: never, horizon: never })

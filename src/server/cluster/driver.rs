@@ -222,11 +222,13 @@ impl ClusterDriver {
 
     /// Passes an event to the governor and performs its effects.
     pub(super) fn event(self: &Rc<Self>, event: GovernorEvent<'_>) {
-        let now = self.node.clock.now();
+        let clocks = self.node.clock.reading();
+        let now = clocks.time;
         let mut effects = {
             let mut state = self.state.borrow_mut();
             let mut effects = mem::take(&mut state.effects);
             let before = state.governor.next_deadline();
+            state.governor.set_clocks(clocks);
             state.governor.handle(event, now, &mut effects);
             if state.governor.next_deadline() < before || before.is_none() {
                 self.deadline_moved();
@@ -262,6 +264,7 @@ impl ClusterDriver {
                     link.send(&bytes);
                 }
             }
+            GovernorEffect::AdjustClock(adjustment) => self.node.clock.adjust(adjustment),
             GovernorEffect::ProbeListener { node, address } => self.probe_listener(node, address),
             GovernorEffect::Link { node, address, wanted: true, .. } => {
                 self.state.borrow_mut().dialler.want(node, address, now);

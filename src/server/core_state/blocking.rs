@@ -68,6 +68,15 @@ pub(super) struct Waits {
 }
 
 impl Waits {
+    /// Moves all timeouts back with a clock that was set back by `step`.
+    pub(super) fn rewind(&mut self, step: Duration) {
+        self.due = self.due.iter().map(|(at, id)| (at.before(step), *id)).collect();
+        for client in self.clients.values_mut() {
+            client.until = client.until.map(|at| at.before(step));
+            client.due_at = client.due_at.map(|at| at.before(step));
+        }
+    }
+
     /// None yet.
     pub(super) fn new(config: &Config) -> Self {
         let mut waits = Self::default();

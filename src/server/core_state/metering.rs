@@ -66,6 +66,13 @@ impl Meters {
         self.meters.entry(connection.token.index).or_default()
     }
 
+    /// Moves all delays back with a clock that was set back by `step`.
+    pub(super) fn rewind(&mut self, step: Duration) {
+        self.throttled =
+            self.throttled.iter().map(|(at, index)| (at.before(step), *index)).collect();
+        self.meters.values_mut().for_each(|meter| meter.due = meter.due.before(step));
+    }
+
     /// Gives back the shares of a connection that has ended.
     pub(super) fn remove(&mut self, index: u32) {
         if let Some(meter) = self.meters.remove(&index) {

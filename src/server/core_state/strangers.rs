@@ -54,7 +54,7 @@ impl CoreState {
     pub(in crate::server) fn close_strangers(&mut self) {
         while self.awake_for() >= LOGIN_TIMEOUT
             && let Some((_, since)) = self.strangers.queue.front()
-            && self.now.since(*since) >= LOGIN_TIMEOUT
+            && self.now.distance(*since) >= LOGIN_TIMEOUT
         {
             self.close_oldest_stranger();
         }

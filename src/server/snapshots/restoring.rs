@@ -31,6 +31,9 @@ impl Keeper {
         if node.is_stopping() {
             return Ok(());
         }
+        if node.config.cluster.is_some() {
+            node.recovered.check_clock(node.clock.now())?;
+        }
         let Restored { manifest, number, tally, mut omissions } = restored;
         let (config, log) = (&node.config, replayed.as_ref().map(|it| it.tally));
         let written = self.directory.limits();
@@ -40,7 +43,7 @@ impl Keeper {
         omissions.extend(misfit);
         if config.cluster.is_some()
             && log.unwrap_or(tally).items > 0
-            && let Some(why) = node.recovered.rejection(node.clock.now())
+            && let Some(why) = node.recovered.rejection()
         {
             let text = format!("a cluster node cannot use the stored data ({why})");
             omissions.push(Omission { cause: Cause::Unwanted, text });

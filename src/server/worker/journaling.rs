@@ -59,6 +59,9 @@ impl CoreJournal {
         if self.shared.is_full() {
             self.paused_until = core.now.after(Duration::from_millis(1));
             core.pause_until(self.paused_until);
+        } else if self.paused_until.millis_after(core.now) > 1 {
+            // The time was set back.
+            self.paused_until = core.now;
         }
     }
 }

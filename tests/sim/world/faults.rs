@@ -48,6 +48,7 @@ impl World {
         // An acknowledged write is on a write quorum; all but one of those nodes may be lost.
         let spare = self.options.replication.write_quorum() - 1;
         let (count, at) = (self.nodes.len(), self.random.random_range(0..self.nodes.len()));
+        self.step_clock(at);
         if self.options.changes_quorums {
             self.ask_for_quorums(at);
         }

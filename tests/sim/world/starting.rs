@@ -15,6 +15,7 @@ use ringlane_ring::RingParameters;
 use ringlane_types::hash::HashSecret;
 
 use super::World;
+use crate::clocks::Clocks;
 use crate::node::{Node, Parts};
 use crate::options::Sabotage;
 
@@ -69,6 +70,7 @@ impl World {
             // Keys stay with the journals of their cores.
             node.hash_seed = former.hash_seed;
         }
+        node.clocks = self.options.cluster_time.then(|| Clocks::start(self.now, skew));
         let ended = self.nodes.get(at).map_or(self.now, |node| node.time(self.now));
         let former = self.nodes.get_mut(at).into_iter().flat_map(|node| &mut node.cores);
         let journals = former.filter_map(|core| core.store.take_journal(ended)).collect();

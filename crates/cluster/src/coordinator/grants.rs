@@ -11,6 +11,7 @@ use super::super::link::Peer;
 use super::super::message::{LeaseMessage, OperationId};
 use super::super::record::Record;
 use super::super::store::ReplicaStore;
+use super::super::timescale::stretched;
 use super::super::version::Version;
 use super::operation::Step;
 use super::phase::Phase;
@@ -57,6 +58,14 @@ impl Grants {
     pub(super) fn new(hasher: ahash::RandomState) -> Self {
         let never = Instant::default();
         Self { by_key: KeyMap::new(hasher), until: never, former_until: never }
+    }
+
+    /// Makes every grant last `span` longer.
+    pub(super) fn extend(&mut self, span: Duration) {
+        (self.until, self.former_until) = (self.until.after(span), self.former_until.after(span));
+        for (_, until) in self.by_key.values_mut().flat_map(|grant| &mut grant.holders) {
+            *until = until.after(span);
+        }
     }
 
     #[inline]
@@ -151,7 +160,7 @@ impl Coordinator {
         known: Version,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let until = turn.effects.present_time(turn.now).after(duration + MARGIN);
+        let until = turn.effects.present_time(turn.now).after(stretched(duration) + MARGIN);
         let record = self.attempts.disclose(key, turn.store, turn.now);
         let record = record.unwrap_or(Record::deleted(Version::NONE));
         if fits_a_lease(key, &self.intents.redact(key, record))

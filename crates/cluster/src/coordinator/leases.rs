@@ -106,6 +106,8 @@ impl Coordinator {
             && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
             && task.asked.consistency.is_configured()
             && !self.settings.leases.duration.is_zero()
+            // The clock of a joining node may run much slower than those of the members.
+            && self.topology.is_member
     }
 
     /// Answers a client's read from a lease, if there is one; asks for one if that is worth it.

@@ -1,19 +1,22 @@
 //! What happens around a core: views, other nodes that come and go, links with them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::super::governor_notice::GovernorNotice;
 use super::super::identity::{Boot, NodeKey};
 use super::super::link::LinkEvent;
 use super::super::store::ReplicaStore;
+use super::super::timescale::LEAD_MILLIS_MAX;
 use super::super::version::TieBreaker;
 use super::super::view::View;
 use super::duties::Duties;
 use super::old_data::Vouched;
-use super::operation::{Ending, Step};
+use super::operation::{Ending, Progress, Step};
 use super::phase::Phase;
 use super::topology::Meeting;
 use super::{Coordinator, Effects, Timer, Turn};
+use ringlane_types::time::Instant;
 
 impl Coordinator {
     /// Handles a notice of the governor to all cores of the node.
@@ -99,6 +102,21 @@ impl Coordinator {
         } else {
             self.node_went(node, turn);
             self.begin_queued(turn);
+        }
+    }
+
+    /// This node's time has stepped forward by `step`.
+    pub fn clock_skipped(&mut self, step: Duration) {
+        // The clocks of the lease holders may not have stepped.
+        self.grants.extend(step);
+        if self.view().is_some() || step.as_millis() as i64 <= LEAD_MILLIS_MAX {
+            return;
+        }
+        // Writes that wait for the first view time out: their TTLs count from the wrong time.
+        for id in self.operations.ids(|operation| operation.task.asked.kind.may_change()) {
+            let mut operation = self.operations.lend(id).expect("it was just listed");
+            operation.task.asked.until = Instant::default();
+            self.operations.give_back(operation, Progress::Waits);
         }
     }
 

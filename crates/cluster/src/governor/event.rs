@@ -7,6 +7,7 @@ use super::super::flushed::Flushed;
 use super::super::governor_notice::{GovernorNotice, Replicated};
 use super::super::identity::{Boot, NodeKey};
 use super::super::membership::Health;
+use super::super::timescale::ClockAdjustment;
 use ringlane_ring::Point;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::log_limiter::LogKind;
@@ -132,6 +133,8 @@ pub enum GovernorEffect {
         /// Whether they are wanted.
         wanted: bool,
     },
+    /// Step or slew this node's time.
+    AdjustClock(ClockAdjustment),
     /// Tell all cores of this node.
     Notice(GovernorNotice),
     /// This node was replaced by another process, or by a later boot: it must end.
@@ -175,6 +178,8 @@ pub struct MemberStatus {
     pub link: SocketAddr,
     /// Its liveness as seen from here.
     pub health: Health,
+    /// How far its system clock is ahead of the cluster time; `None` until it has reported that.
+    pub clock_skew_millis: Option<i64>,
     /// Its weight, if it is in the roster.
     pub weight: Option<u32>,
     /// The epoch of its roster, as last reported; 0 if it never was.

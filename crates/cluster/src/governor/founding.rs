@@ -51,6 +51,8 @@ enum Obstacle {
     TooFew { needed: usize, met: usize, missing: Vec<String> },
     /// These nodes have data of the cluster that is to be founded anew.
     Unreturned(Vec<String>),
+    /// A live node has data that is far ahead of this node's clock, and would have to drop it.
+    ClockBehind(Arc<str>),
     /// Of the nodes that have met, the one with the lowest address founds the cluster.
     NotFirst(Arc<str>),
 }
@@ -73,6 +75,9 @@ impl fmt::Display for Obstacle {
             ),
             Obstacle::Unreturned(nodes) => {
                 write!(text, "waiting for {}, which held data of this cluster", nodes.join(", "))
+            }
+            Obstacle::ClockBehind(id) => {
+                write!(text, "the data of {id} is far ahead of this node's clock: check NTP")
             }
             Obstacle::NotFirst(id) => write!(text, "waiting for {id} to found it"),
         }
@@ -105,6 +110,8 @@ impl Governor {
             let unreturned = (!awaited.is_empty()).then_some(Obstacle::Unreturned(awaited));
             unreturned.or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard))
         });
+        let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
+        founding.obstacle = founding.obstacle.or_else(clock_behind);
         if founding.obstacle.is_some() {
             founding.ready_since = None;
         } else {

@@ -80,7 +80,7 @@ impl Governor {
                 self.standing = Standing::Member;
                 return true;
             }
-            Standing::New => return !self.returning.is_unjudged(),
+            Standing::New => return !self.returning.is_unjudged() && self.has_cluster_time(),
             Standing::Member => now,
             Standing::Forgotten(since) => since,
         };

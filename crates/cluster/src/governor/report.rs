@@ -63,6 +63,7 @@ impl Governor {
                 let Identity { id, key, boot, link, .. } = identity;
                 MemberStatus {
                     weight: weight(key, boot),
+                    clock_skew_millis: self.clock_skew_millis(key),
                     id,
                     key,
                     boot,
@@ -76,6 +77,7 @@ impl Governor {
             .collect();
         members.push(MemberStatus {
             weight: weight(me.key, me.boot),
+            clock_skew_millis: self.clock_skew_millis(me.key),
             epoch: roster.map_or(0, |roster| roster.epoch),
             settled: self.rebalancing.own_settled(),
             id: me.id,

@@ -109,6 +109,7 @@ impl Governor {
         let (mut status, mut horizon) = (Vec::new(), Vec::new());
         self.recollection().iter().for_each(|message| message.write(&mut status));
         NodeMessage::Status { stamp, epoch, settled, flushed, hot }.write(&mut status);
+        self.clock_message().iter().for_each(|message| message.write(&mut status));
         // If all are leaving, those that are back first must wait for the others' data, and not join the rest.
         if let Some(roster) = self.roster().filter(|_| !self.leaving)
             && (self.returning.has_met_any()

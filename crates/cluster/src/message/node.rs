@@ -108,6 +108,13 @@ pub enum NodeMessage<'b> {
         /// The newest version that the sender has issued or observed.
         newest: Version,
     },
+    /// The clocks of a member, sent after each status. Since link version 18.
+    Clock {
+        /// Its cluster time.
+        time: Instant,
+        /// Its system clock.
+        system: Instant,
+    },
     /// The keys that the sender's clients ask for most.
     HotKeys {
         /// A key with its database, and its requests per minute, u32, for each.
@@ -232,6 +239,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(*ticket);
                 out.put_u64(newest.0);
             }
+            NodeMessage::Clock { time, system } => {
+                out.put_u8(NODE_TAGS + 162);
+                [time, system].into_iter().for_each(|time| out.put_u64(time.as_millis()));
+            }
             NodeMessage::HotKeys { rates } => {
                 out.put_u8(NODE_TAGS + 10);
                 out.put(rates);
@@ -269,6 +280,7 @@ impl<'b> NodeMessage<'b> {
     }
 
     /// Decodes the message `bytes`, which must have no rest.
+    #[expect(clippy::too_many_lines, reason = "one arm per message")]
     pub fn read(bytes: &'b [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let message = match reader.u8()?.checked_sub(NODE_TAGS).ok_or(CodecError::Unknown)? {
@@ -332,6 +344,10 @@ impl<'b> NodeMessage<'b> {
             }
             161 => {
                 NodeMessage::FlushReply { ticket: reader.u64()?, newest: Version(reader.u64()?) }
+            }
+            162 => {
+                let [time, system] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
+                NodeMessage::Clock { time, system }
             }
             _ => return Err(CodecError::Unknown),
         };

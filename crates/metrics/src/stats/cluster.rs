@@ -134,6 +134,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         if let Some(clients) = ring_node.and_then(|node| clients(node, member)) {
             emit(format_args!("member:{id}:clients"), format_args!("{clients}"));
         }
+        if let Some(millis) = member.clock_skew_millis {
+            emit(format_args!("member:{id}:clock_skew_ms"), format_args!("{millis}"));
+        }
         if let Some(breaker) = breaker(snapshot.cores, member.key) {
             emit(format_args!("member:{id}:breaker"), format_args!("{breaker}"));
         }

@@ -49,6 +49,14 @@ impl OutcomeHistory {
         }
     }
 
+    /// Moves the history back with a clock that was set back by `seconds`.
+    pub fn rewind(&mut self, seconds: u64) {
+        let noted = self.notes.iter_mut().map(|(second, _)| second);
+        for second in noted.chain([&mut self.begun, &mut self.looked]) {
+            *second = second.saturating_sub(seconds);
+        }
+    }
+
     /// The windows that end now.
     pub fn recent(&self, second: u64, commands: &CommandStats) -> RecentOutcomes {
         let now = commands.outcomes();

@@ -356,6 +356,7 @@ mod tests {
 
     fn member(id: &str, health: Health) -> MemberStatus {
         MemberStatus {
+            clock_skew_millis: None,
             id: id.into(),
             key: NodeKey::of(id),
             boot: Boot(1),

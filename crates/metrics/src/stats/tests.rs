@@ -277,6 +277,7 @@ fn with_cluster(look: impl FnOnce(&Snapshot<'_>)) {
     let address: SocketAddr = "127.0.0.1:7000".parse().expect("an address");
     let config = Config { cluster: Some(ClusterConfig::new(address)), ..Config::default() };
     let member = |id: &str, health, weight, settled| MemberStatus {
+        clock_skew_millis: None,
         id: id.into(),
         key: NodeKey::of(id),
         boot: Boot(1),

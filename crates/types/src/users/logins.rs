@@ -123,7 +123,7 @@ impl Logins {
         now: Instant,
     ) -> Option<Result<Arc<User>, LoginRefusal>> {
         let source = source.map(network);
-        let is_over = |tried: &Tried| now.since(tried.since) >= WRONG_LOGINS_SPAN;
+        let is_over = |tried: &Tried| now.distance(tried.since) >= WRONG_LOGINS_SPAN;
         if self.wrong.get(&source).is_some_and(is_over) {
             self.wrong.remove(&source);
         }

@@ -53,6 +53,16 @@ fn per_member(snapshot: &Snapshot<'_>, view: &ClusterView, page: &mut Page) {
         let node = Label(&member.id);
         page.line(format_args!("ringlane_cluster_member_share{{node=\"{node}\"}} {share:.4}"));
     }
+    let help = "How far a member's system clock is ahead of the cluster time.";
+    page.family("cluster_clock_skew_seconds", Kind::Gauge, help);
+    for (member, _) in on_roster(view) {
+        if let Some(millis) = member.clock_skew_millis {
+            let (node, skew) = (Label(&member.id), millis as f64 / 1000.0);
+            page.line(format_args!(
+                "ringlane_cluster_clock_skew_seconds{{node=\"{node}\"}} {skew:.3}"
+            ));
+        }
+    }
     let help = "1 while a circuit breaker from this node to the peer is not closed.";
     page.family("cluster_breaker_open", Kind::Gauge, help);
     for (member, _) in on_roster(view) {
