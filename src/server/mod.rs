@@ -386,6 +386,7 @@ fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecr
         engine.splits_transactions = cluster.split_transactions;
         let settings = CoordinatorSettings {
             transaction_bytes_max: cluster.transaction_bytes_max(config.item_bytes_max),
+            reply_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
             effect_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
             ..cluster.coordinator(core, config.core_count(), hash_secret)
         };

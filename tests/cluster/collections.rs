@@ -117,7 +117,7 @@ fn a_scan_shows_each_member_whichever_node_each_step_is_sent_to() {
 
 #[test]
 fn a_transaction_that_is_refused_leaves_large_collections_as_they_were() {
-    let flags = [&THREE_COPIES[..], &["--max-item-size", "128k"]].concat();
+    let flags = [&THREE_COPIES[..], &["--max-item-size", "128k", "--link-queue", "1m"]].concat();
     let cluster = Cluster::form(3, &flags);
     let mut client = cluster.nodes[0].client();
     fill(&mut client, "a", 0..2000);

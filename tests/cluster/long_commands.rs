@@ -187,7 +187,7 @@ fn long_removals_take_place_or_are_undone_with_their_transaction_or_script() {
     fill(&mut client, "RPUSH {a}same", MANY, |_| "x".into());
     fill(&mut client, "RPUSH {a}long", COUNT, element);
     let removals = ["MULTI", "ZREMRANGEBYRANK {a}ranking 1 -2", "LREM {a}same 0 x"];
-    let too_long = ["LRANGE {a}long 0 1500"; 3];
+    let too_long = ["LRANGE {a}long 0 1500"; 8];
     let told = say(&mut client, &[&removals[..], &too_long, &["EXEC"]].concat());
     assert!(told[0].contains("nothing was performed"), "{:.80}", told[0]);
     let told = say(&mut client, &[&removals[..], &["RPUSH {a}same y", "EXEC"]].concat());

@@ -31,6 +31,7 @@ mod reads;
 mod relay;
 mod replication;
 mod restarts;
+mod rollback;
 mod scripting;
 mod settings;
 mod tombstones;

@@ -30,6 +30,7 @@ mod panics;
 mod pinned_databases;
 mod redis_command_list;
 mod redis_protocol;
+mod rollback;
 mod scripting;
 mod seccomp;
 mod snapshots;

@@ -4,7 +4,7 @@ use ringlane_harness::{Client, Server, resp};
 
 const ON: [&str; 4] = ["--scripts", "on", "--cpus", "0,0"];
 
-fn start(flags: &[&str]) -> Server {
+pub fn start(flags: &[&str]) -> Server {
     Server::start(&[&ON, flags].concat())
 }
 
@@ -18,7 +18,7 @@ fn answer(client: &mut Client) -> String {
     }
 }
 
-fn ask(client: &mut Client, words: &[&str]) -> String {
+pub fn ask(client: &mut Client, words: &[&str]) -> String {
     client.send(&resp::command(words));
     answer(client)
 }
@@ -59,11 +59,16 @@ fn undeclared_keys_are_those_of_the_cores_of_declared_ones() {
     assert_eq!(ask(client, &["EVAL", count, "1", "{tag}", "{tag}"]), ":64");
     assert_eq!(ask(client, &["EVAL", count, "0", "key"]), ":64");
     assert_ne!(ask(client, &["EVAL", count, "1", "{tag}", "key"]), ":64");
-    let moving = "local other = 1 while not redis.pcall('set', other, 1).err do other = other + 1 end
-        return {redis.pcall('rename', other, KEYS[1]), redis.pcall('copy', other, KEYS[1]),
-            redis.pcall('renamenx', KEYS[1], other), redis.pcall('msetnx', other, 1, '{tag}new', 1)}";
-    let told = ask(client, &["EVAL", moving, "1", "{tag}1"]);
-    assert_eq!(told.matches("not named beforehand").count(), 4, "{told}");
+    for command in [
+        "'rename', i, KEYS[1]",
+        "'copy', i, KEYS[1]",
+        "'msetnx', i, 1, '{tag}new', 1",
+        "'renamenx', KEYS[1], 'key' .. i",
+    ] {
+        let script = format!("for i = 1, 64 do redis.pcall({command}) end");
+        let told = ask(client, &["EVAL", &script, "1", "{tag}1"]);
+        assert!(told.contains("not named beforehand"), "{command}: {told}");
+    }
     ask(client, &["SELECT", "1"]);
     assert_eq!(ask(client, &["EVAL", count, "1", "any", "key"]), ":64");
 }
@@ -151,7 +156,7 @@ fn transactions_are_discarded_while_a_busy_script_has_all_keys() {
 }
 
 #[test]
-fn limits_end_a_script_and_what_it_has_written_stays() {
+fn limits_end_a_script_and_roll_back_its_writes() {
     let server = start(&["--script-time-limit", "1s", "--script-memory", "2MiB"]);
     let client = &mut server.connect();
     for (rest, limit) in
@@ -161,7 +166,7 @@ fn limits_end_a_script_and_what_it_has_written_stays() {
             ask(client, &["EVAL", &format!("redis.call('incr', KEYS[1]) {rest}"), "1", "key"]);
         assert!(told.contains(limit), "{told}");
     }
-    assert_eq!(ask(client, &["GET", "key"]), "2");
+    assert_eq!(ask(client, &["GET", "key"]), "$-1");
     let server = start(&["--script-instructions", "2000000"]);
     let looping =
         |rounds| ask(&mut server.connect(), &["EVAL", "for i = 1, ARGV[1] do end", "0", rounds]);

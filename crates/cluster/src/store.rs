@@ -185,6 +185,9 @@ pub trait ReplicaStore {
         0
     }
 
+    /// Lets commands on collections reply with up to `bytes`. Zero restores the usual limit.
+    fn raise_reply_limit(&mut self, _bytes: usize) {}
+
     /// Remembers the large collection of `key` until [`ReplicaStore::end_checkpoints`].
     fn checkpoint(&mut self, _key: Key<'_>, _now: Instant) {}
 

@@ -7,11 +7,10 @@ use crate::CollectionContext;
 use crate::memory::Memory;
 use crate::progress::SINGLED_BYTES;
 use crate::run::{Outcome, Refusal, Run};
+use ringlane_types::limit_errors;
 
-pub(crate) const LONG_ANSWER: Refusal =
-    "ERR the answer is longer than --max-item-size: ask for a part, or use a SCAN command";
-const MANY_ELEMENTS: Refusal =
-    "ERR too many elements for one command: work on a part, or raise --max-item-size";
+pub(crate) const LONG_ANSWER: Refusal = limit_errors::LONG_REPLY;
+const MANY_ELEMENTS: Refusal = limit_errors::MANY_ELEMENTS;
 
 impl CollectionContext {
     /// Bytes that a command may go through.

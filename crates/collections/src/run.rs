@@ -6,6 +6,7 @@ use crate::progress::{Pace, SLICE_BYTES, SliceProgress};
 use crate::{Collection, CollectionContext};
 use ringlane_types::call::{Arguments, Call, Function, integer};
 use ringlane_types::data::DataWriter;
+use ringlane_types::limit_errors;
 use ringlane_types::time::Instant;
 
 /// Why a command did no more: the text of its error.
@@ -16,7 +17,7 @@ pub(crate) const SYNTAX: Refusal = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: Refusal = "ERR value is not an integer or out of range";
 pub(crate) const OUT_OF_RANGE: Refusal =
     "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
-const TOO_LONG: Refusal = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+const TOO_LONG: Refusal = limit_errors::LONG_VALUE;
 const NOT_POSITIVE: Refusal = "ERR value is out of range, must be positive";
 
 /// Capacity that the buffer for an element may retain.

@@ -10,6 +10,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 use ringlane_types::data::DataWriter;
 use ringlane_types::glob::Pattern;
+use ringlane_types::limit_errors;
 
 /// Most elements of one step of a scan, whatever its `COUNT` is.
 const SCANNED_MAX: usize = 2048;
@@ -136,7 +137,7 @@ impl<M: Memory> Run<'_, '_, M> {
             match &option[..] {
                 b"MATCH" => {
                     let text = self.argument()?;
-                    pattern = Some(Pattern::new(text).ok_or("ERR the pattern is too complex")?);
+                    pattern = Some(Pattern::new(text).ok_or(limit_errors::COMPLEX_PATTERN)?);
                 }
                 b"COUNT" => {
                     count =

@@ -2,6 +2,7 @@
 
 use ringlane_types::call::{Arguments, Function, integer};
 use ringlane_types::dump::{self, Dumped};
+use ringlane_types::limit_errors;
 use ringlane_types::{PackedForm, ValueType};
 
 use crate::layout::{
@@ -103,7 +104,7 @@ impl<M: Memory> Run<'_, '_, M> {
             self.answer.integer((range.start + self.progress.position) as i64);
             self.answer.integer(count as i64);
         } else if self.answer.0.len() > dump::DUMPED_BYTES_MAX || !self.answer_fits() {
-            return Err("ERR a dump has at most --max-item-size, and 4 MiB: use a SCAN command");
+            return Err(limit_errors::LONG_COLLECTION_DUMP);
         } else {
             let strings = std::mem::take(self.answer.0);
             dump::write(

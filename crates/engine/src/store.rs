@@ -257,6 +257,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.checkpoint_bytes()
     }
 
+    fn raise_reply_limit(&mut self, bytes: usize) {
+        self.shard.raise_reply_limit(bytes);
+    }
+
     fn checkpoint(&mut self, key: Key<'_>, now: Instant) {
         self.shard.checkpoint((key.bytes, self.hash(key)), now);
     }

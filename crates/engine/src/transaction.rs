@@ -15,7 +15,8 @@
 //! - There is no deadlock: who waits for a key waits for a transaction that has passed this
 //!   core, and so only for higher cores; of those that have not passed, one at a time takes locks.
 //! - What spoils a transaction (a watched key has changed, the answers are too long) is found on the way
-//!   up, when nothing has been done.
+//!   up, when nothing has been done. A limit that is met later causes a `rollback`. Cores that have
+//!   written therefore keep their locks until the lowest is done, and unlock on a second way up.
 //!
 //! Everything is done in slices, so that long transactions hold up nobody but those who want their keys. A
 //! short one on keys of one core needs no locks: it is one slice.
@@ -32,7 +33,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::defer::defer;
 use crate::{Batch, BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_shard::LongCall;
+use ringlane_shard::{LongCall, UndoLog};
 use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
@@ -55,6 +56,7 @@ mod lone_in_cluster;
 mod messages;
 mod performing;
 mod program;
+mod rollback;
 mod saving;
 mod script;
 mod transfer;
@@ -112,6 +114,10 @@ pub struct Transaction {
     /// Bytes that its answers may have, and what they are expected to have at most.
     room: usize,
     expected_bytes: usize,
+    /// Bytes that further replies may have if they exceed their estimate.
+    reply_room: usize,
+    /// The highest part that has executed but is still locked, since it may have to roll back.
+    held_until: Option<usize>,
     /// The room that it was started with.
     granted: usize,
     /// The most that it can be given.
@@ -137,6 +143,7 @@ struct Part {
     /// What a transfer changes here.
     changes: Messages,
     scripted: Scripted,
+    undo: UndoLog,
     /// In a cluster.
     asking: Asking,
     /// Where its next answer begins that was not written yet.
@@ -167,7 +174,7 @@ enum Verdict {
     Changed,
     /// Nothing was done: its answers may need this many bytes.
     NeedsRoom(usize),
-    /// It could not be logged; or a cluster has not performed it, or may not have: see `failure`.
+    /// It was refused or rolled back, or its outcome in a cluster is unknown: see `failure`.
     Failed,
 }
 
@@ -263,6 +270,8 @@ impl Transaction {
             verdict: Verdict::Performed,
             room: 0,
             expected_bytes: 0,
+            reply_room: 0,
+            held_until: None,
             granted: 0,
             room_max: 0,
             failure: Vec::new(),
@@ -333,7 +342,7 @@ impl Transaction {
     fn start(&mut self, room: usize) {
         (self.due, self.phase, self.position, self.number) = (0, Phase::Locking, 0, 0);
         (self.verdict, self.room, self.expected_bytes) = (Verdict::Performed, room, 0);
-        self.granted = room;
+        (self.granted, self.reply_room, self.held_until) = (room, room.max(self.room_max), None);
         self.expected = Expected::default();
         for part in &mut self.parts {
             part.answers = Messages::default();
@@ -380,6 +389,13 @@ impl Transaction {
             self.enter(if follows { Phase::Following } else { Phase::Performing });
         }
         self.parts[self.due].core
+    }
+
+    /// Makes a part due, and returns its core.
+    fn go_to(&mut self, part: usize, phase: Phase) -> u32 {
+        self.due = part;
+        self.enter(phase);
+        self.parts[part].core
     }
 
     fn enter(&mut self, phase: Phase) {
@@ -452,11 +468,11 @@ impl Engine {
             && let Some(mut transaction) = self.transactions.locking.pop_front()
         {
             // Short ones do not look at it themselves.
-            if *budget == 0 || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
-            {
+            let yields = *budget == 0 || self.shard.snapshot_awaits_commit();
+            if yields || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding) {
                 self.transactions.locking.push_front(transaction);
                 // Whoever holds it back wakes the core.
-                return *budget == 0;
+                return yields;
             }
             match self.advance_as_change(&mut transaction, now, budget) {
                 Ok(core) => {
@@ -540,35 +556,7 @@ impl Engine {
                 return Ok(core);
             }
         }
-        if transaction.phase == Phase::Performing {
-            transaction.pause_if_long(budget)?;
-            let noted = self.shard.changes_noted();
-            let mut outcome = Ok(());
-            match (transaction.verdict, &transaction.transfer, transaction.on_all_keys) {
-                (Verdict::Performed, _, Some(what)) => self.perform_on_all_keys(what),
-                (Verdict::Performed, None, _) => match &transaction.script {
-                    Some(script) => self.rearrange_databases(&script.databases),
-                    None => outcome = self.perform_part(transaction, now, budget),
-                },
-                (Verdict::Performed, Some(_), _) => self.make_changes(transaction, now),
-                (_, _, Some(_)) => self.transactions.is_closed = false,
-                _ => {}
-            }
-            self.shard.sign_changes(noted, transaction.client.number());
-            outcome?;
-            if let Some(transfer) = &transaction.transfer {
-                self.shard.name_changes(noted, transfer.event);
-            }
-            transaction.enter(Phase::Unlocking);
-        }
-        self.unlock_part(transaction, budget)?;
-        if transaction.due == 0 {
-            transaction.enter(Phase::Done);
-            return Ok(transaction.client.core);
-        }
-        transaction.due -= 1;
-        transaction.enter(Phase::Performing);
-        Ok(transaction.parts[transaction.due].core)
+        self.finish_part(transaction, now, budget)
     }
 }
 

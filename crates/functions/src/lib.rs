@@ -16,6 +16,7 @@ use std::time::Duration;
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, Function, integer};
 use ringlane_types::data::DataWriter;
+use ringlane_types::limit_errors;
 use ringlane_types::request::Value;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -118,7 +119,7 @@ type Outcome = Result<Change, Refusal>;
 
 const NOT_AN_INTEGER: Refusal = "ERR value is not an integer or out of range";
 const SYNTAX: Refusal = "ERR syntax error";
-const TOO_LONG: Refusal = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+const TOO_LONG: Refusal = limit_errors::LONG_VALUE;
 
 /// Runs a function. The answer, which may be an error, is in `scratch` afterwards.
 ///

@@ -7,6 +7,7 @@ use super::{
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::dump::{self, DUMPED_BYTES_MAX, Dumped};
+use ringlane_types::limit_errors;
 use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
 use ringlane_types::{PackedForm, ValueType};
@@ -237,7 +238,7 @@ pub(super) fn dump(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outc
     match item {
         None => answer.null(),
         Some(item) if item.value.len() > DUMPED_BYTES_MAX => {
-            return Err("ERR values of more than 4 MiB cannot be dumped");
+            return Err(limit_errors::LONG_STRING_DUMP);
         }
         Some(item) => dump::write(item.value.parts(), Dumped::String(item.flags), answer),
     }

@@ -9,14 +9,14 @@ use std::fmt::Debug;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::limit_errors;
 use ringlane_types::program::{Ask, ProgramContext, Told};
 use ringlane_types::request::{Allowance, Delete, Get, Operation, Response};
 
 const NO_ROOM: Stop = Stop::refused(
     "OOM the command needs more of --connection-memory: store its result, or ask for a part",
 );
-pub(crate) const LONG_ANSWER: Stop =
-    Stop::refused("ERR the answer is longer than --max-item-size: store it, or ask for a part");
+pub(crate) const LONG_ANSWER: Stop = Stop::refused(limit_errors::LONG_RESULT);
 /// Of an answer that no shard gives. Another node may say anything.
 pub(crate) const MALFORMED: Stop = Stop::refused("ERR a key has been answered for in a wrong form");
 

@@ -13,6 +13,7 @@ use ringlane_types::data::{Data, DataItem};
 use ringlane_types::dump::{self, Dumped};
 use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::key_event::KeyEvent;
+use ringlane_types::limit_errors;
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
 use ringlane_types::request::{Body, Delete, Get, Operation, Response, Store};
 use ringlane_types::time::Deadline;
@@ -24,7 +25,7 @@ const PIECE_BYTES: usize = 16 << 10;
 const OK: &[u8] = b"+OK\r\n";
 const BAD_DUMP: &[u8] = b"-ERR Bad data format\r\n";
 const NO_DUMP: &[u8] = b"-ERR DUMP payload version or checksum are wrong\r\n";
-const LONG_ELEMENT: &[u8] = b"-ERR the dump has an element that is too long for this node\r\n";
+const LONG_ELEMENT: &[u8] = limit_errors::LONG_DUMP_ELEMENT;
 
 /// What is asked for next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::limit_errors;
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, StreamReading, Told};
 use ringlane_types::request::{Allowance, Operation, Response};
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
@@ -13,7 +14,7 @@ use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
 /// Entries of each stream that a client gets at once who waits and names no count.
 const AWAITED_MAX: u64 = 1000;
 
-const TOO_LONG: &str = "ERR the answer is too long: ask for fewer entries with COUNT";
+const TOO_LONG: &str = limit_errors::LONG_STREAM_REPLY;
 
 /// XREAD at work.
 #[derive(Debug, Default)]

@@ -15,8 +15,9 @@ const KEPT_SHARE: usize = 4;
 /// Longest text of an error.
 const ERROR_BYTES_MAX: usize = 4096;
 
-const MUCH_MEMORY: &[u8] = b"-ERR the script needs more memory than --script-memory allows\r\n";
-const MANY_INSTRUCTIONS: &[u8] =
+pub(crate) const MUCH_MEMORY: &[u8] =
+    b"-ERR the script needs more memory than --script-memory allows\r\n";
+pub(crate) const MANY_INSTRUCTIONS: &[u8] =
     b"-ERR the script has done more than --script-instructions allows\r\n";
 
 /// Does jobs until it is dismissed.

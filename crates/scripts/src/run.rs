@@ -12,6 +12,7 @@ use ringlane_types::data::{Data, DataWriter};
 
 use crate::code::{self, Code, Flags};
 use crate::exchange::{Event, Exchange, Job, Task};
+use crate::interpreter::{MANY_INSTRUCTIONS, MUCH_MEMORY};
 use crate::lua::{Fiber, Halt, Meter};
 use crate::managing::{NO_SCRIPT, named_digest, read_dump, shown};
 use crate::node::{Fate, LongScript, Scripts};
@@ -106,6 +107,7 @@ pub struct ScriptRun {
     /// Its first write must not take memory.
     is_starved: bool,
     has_written: bool,
+    is_aborted: bool,
     calls: u32,
     long: Option<Arc<LongScript>>,
     /// No limit of time applies.
@@ -135,6 +137,7 @@ impl ScriptRun {
             may_write: false,
             is_starved: false,
             has_written: false,
+            is_aborted: false,
             calls: 0,
             long: None,
             is_patient: false,
@@ -171,6 +174,11 @@ impl ScriptRun {
     /// Whether it has no command that is still to be answered.
     pub fn is_done(&self) -> bool {
         matches!(self.stage, Stage::Answered)
+    }
+
+    /// Whether the script was killed, or has exceeded its time, instructions or memory.
+    pub fn is_aborted(&self) -> bool {
+        self.is_aborted
     }
 
     /// Gives up the room that a long answer has needed.
@@ -291,7 +299,7 @@ impl ScriptRun {
     fn reset(&mut self, command: RespCommand, version3: bool) {
         assert!(self.is_done(), "one command at a time");
         (self.command, self.version3, self.has_written, self.calls) = (command, version3, false, 0);
-        self.seed = None;
+        (self.seed, self.is_aborted) = (None, false);
         self.buffer.clear();
     }
 
@@ -464,6 +472,8 @@ impl ScriptRun {
     /// Does what follows a job.
     fn follow(&mut self) -> Result<(), String> {
         let stage = mem::replace(&mut self.stage, Stage::Answered);
+        self.is_aborted =
+            self.verdict.is_some() || [MUCH_MEMORY, MANY_INSTRUCTIONS].contains(&&self.buffer[..]);
         if let Some(verdict) = self.verdict.take() {
             return Err(verdict.into());
         }

@@ -24,6 +24,7 @@ impl Shard {
             "nothing is being worked on"
         );
         self.begin_rearrangement();
+        self.commit_all();
         self.abandon_readings();
         self.abandon_moves();
         self.free_removed(&mut { u32::MAX });

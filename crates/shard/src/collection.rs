@@ -24,6 +24,7 @@ use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
 mod backlog;
+mod block_undo;
 mod checkpoint;
 mod chunks;
 mod copying;
@@ -82,6 +83,9 @@ pub(super) struct Collections {
     pub(super) expiry: FieldExpiry,
     readings: Readings,
     pub(super) backlogs: backlog::Backlogs,
+    pub(super) block_undo: block_undo::BlockUndo,
+    /// See [`Shard::raise_reply_limit`].
+    reply_bytes_max: usize,
 }
 
 /// A collection on its way into an item.
@@ -118,6 +122,8 @@ impl Collections {
             expiry: FieldExpiry::default(),
             readings: Readings::default(),
             backlogs: Default::default(),
+            block_undo: Default::default(),
+            reply_bytes_max: 0,
         }
     }
 
@@ -279,7 +285,8 @@ impl Shard {
             element_bytes_max: (self.slab.chunk_bytes_max() - PIECE_HEADER_BYTES)
                 .min(self.item_bytes_max as usize)
                 .saturating_sub(16),
-            answer_bytes_max: self.item_bytes_max as usize + ANSWER_EXCESS_BYTES,
+            answer_bytes_max: (self.item_bytes_max as usize + ANSWER_EXCESS_BYTES)
+                .max(self.collections.reply_bytes_max),
             pace,
             is_bounded: self.has_tombstones()
                 && pace == Pace::Whole

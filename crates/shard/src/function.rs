@@ -196,7 +196,10 @@ impl Shard {
                 item::set_version(self.slab.memory_mut(), head.item, version);
                 return head.has(HAS_TTL) || deadline.is_never();
             }
-            (Change::Overwrite { at }, Some((_, head))) if !self.is_pinned(head.item) => {
+            (Change::Overwrite { at }, Some((_, head)))
+                if !self.is_pinned(head.item)
+                    || self.save_range(request.hash, head.item, at..at + new.len()) =>
+            {
                 let version = self.take_cas();
                 self.write_value(head.item, at, new);
                 item::set_version(self.slab.memory_mut(), head.item, version);

@@ -31,7 +31,7 @@ const KEPT_BYTES: usize = 1 << 20;
 /// The records of the present turn.
 #[derive(Default)]
 pub(super) struct Journal {
-    records: Vec<u8>,
+    pub(super) records: Vec<u8>,
     /// The last request, if its outcome is still to be recorded, and its key.
     pending: Option<Pending>,
     key: Vec<u8>,
@@ -92,6 +92,7 @@ impl Shard {
     /// may take some back.
     pub fn take_journal_records(&mut self, take: impl FnOnce(&[u8], u64)) {
         self.settle_journal();
+        self.prepare_handover();
         let Some(journal) = &mut self.journal else { return };
         if !self.collections.replication.checkpoints.are_none() {
             return take(&[], self.next_cas);
@@ -299,7 +300,7 @@ impl Shard {
     }
 
     /// Records what the last request has made of its key.
-    fn settle_journal(&mut self) {
+    pub(super) fn settle_journal(&mut self) {
         let Some(pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else { return };
         let mut journal = self.journal.take().expect("it has a request");
         let Journal { records, key, records_misses, .. } = &mut *journal;

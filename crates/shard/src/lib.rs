@@ -61,6 +61,7 @@ mod store;
 mod tokens;
 mod tombstone;
 mod ttl_wheel;
+mod undo;
 mod value;
 
 pub use changes::{Cause, ShardChange};
@@ -81,6 +82,7 @@ pub use staged_allocation::Staging;
 pub use staging::StageRefusal;
 pub use stats::{ClassStats, Gauges, ScanCursor};
 pub use tombstone::TombstonePolicy;
+pub use undo::UndoLog;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -179,6 +181,7 @@ pub struct Shard {
     chains: ::slab::Slab<Chain>,
     pins: Pins,
     collections: Collections,
+    undo: Box<undo::Undo>,
     staged_bytes: u64,
     /// An item removed by the last request, whose answer may still refer to it.
     deferred_free: Option<ItemRef>,
@@ -266,6 +269,7 @@ impl Shard {
             pins: Pins::new(hash_secret.table_hasher()),
             collections: Collections::new(hash_secret.seed(COLLECTION_SEED)),
             hash_secret,
+            undo: Box::default(),
             staged_bytes: 0,
             deferred_free: None,
             feed: None,

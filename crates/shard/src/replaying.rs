@@ -165,9 +165,13 @@ impl Shard {
         self.note_replayed(key, amendment.after);
         if let Some(call) = amendment.call {
             let request = Request { operation: Operation::Call(call), ..request };
+            // A pop in a transaction may have had a long reply.
+            self.raise_reply_limit(u32::MAX as usize);
+            let is_done =
+                matches!(self.execute(&request, now), Response::Data(it) if !it.is_error());
+            self.raise_reply_limit(0);
             // It may fail where limits are lower than they were.
-            if !matches!(self.execute(&request, now), Response::Data(data) if !data.0.starts_with(b"-"))
-            {
+            if !is_done {
                 return self.leave_out(&request);
             }
         }

@@ -55,6 +55,8 @@ pub(super) struct Saving {
     has_overflowed: bool,
     /// Tombstones that arrived before this are left out.
     horizon: Instant,
+    /// The last slice stopped at a key with uncommitted changes.
+    awaits_commit: bool,
     summary: CoreSummary,
 }
 
@@ -101,6 +103,27 @@ impl Saving {
         }
     }
 
+    /// Whether the large collection of `key` is being written.
+    pub(super) fn is_frozen(&mut self, key: Key<'_>) -> bool {
+        self.apart.last().is_some_and(|last| last.get() == key)
+            && self.frozen().is_some_and(|frozen| frozen.chain.is_some())
+    }
+
+    /// Continues with the collection of `key`, which a rollback has brought back.
+    pub(super) fn refreeze(&mut self, key: Key<'_>, chain: Option<u32>) {
+        if self.apart.last().is_some_and(|last| last.get() == key) {
+            self.frozen().into_iter().for_each(|frozen| frozen.chain = chain);
+        }
+    }
+
+    /// Queues a deletion, which is written if the key is still missing by then.
+    pub(super) fn note_removed(&mut self, key: Key<'_>) {
+        self.has_overflowed |= self.removed.len() > REMOVED_BYTES_MAX;
+        if !self.has_overflowed {
+            SavedRecord::deletion(key).put(&mut self.removed);
+        }
+    }
+
     fn put_deletion(&mut self, key: Key<'_>, out: &mut Vec<u8>) {
         SavedRecord::deletion(key).put(out);
         self.summary.records += 1;
@@ -142,20 +165,25 @@ impl Shard {
         }
         let place = head.hash(memory, &self.hash_secret).bucket_bits().reverse_bits();
         if reason != RemovalReason::Flushed && u64::from(place) < saving.position {
-            saving.has_overflowed |= saving.removed.len() > REMOVED_BYTES_MAX;
-            if !saving.has_overflowed {
-                SavedRecord::deletion(head.full_key(memory)).put(&mut saving.removed);
-            }
+            saving.note_removed(head.full_key(memory));
         }
+    }
+
+    /// Whether a snapshot waits for a transaction to end. No other should begin meanwhile, or a
+    /// busy key might never be saved.
+    pub fn snapshot_awaits_commit(&self) -> bool {
+        self.saving.as_ref().is_some_and(|saving| saving.awaits_commit)
     }
 
     /// Appends deletions of the keys that were passed and have gone since the last call. Due after every turn.
     pub fn save_removals(&mut self, out: &mut Vec<u8>, now: Instant) -> Result<(), RemovalsLost> {
         let mut saving = self.saving.take().expect("it was begun");
+        saving.awaits_commit = false;
         let mut removed = mem::take(&mut saving.removed);
         for record in SavedRecords::new(&removed) {
             let key = record.expect("it was written here").key;
             if self.find_alive(key, now).is_none()
+                && !self.undo.defer_deletion(self.hash_key(key))
                 && !self.save_tombstone(key, &mut saving.summary, out, now)
             {
                 saving.put_deletion(key, out);
@@ -177,12 +205,16 @@ impl Shard {
         self.advance_backlogs(now);
         let mut saving = self.saving.take().expect("it was begun");
         let (full, mut buckets) = (out.len() + SLICE_BYTES, 0);
+        saving.awaits_commit = false;
         while out.len() < full {
             if let Some(key) = saving.apart.pop() {
                 let state = state_of(self.hash_key(key.get()));
                 let is_frozen = saving.frozen().is_some_and(|frozen| frozen.chain.is_some());
                 let is_busy = self.is_busy(&key.bytes, self.hash_key(key.get()));
-                let waits = (state == CollectionState::Changing || is_busy) && !is_frozen;
+                saving.awaits_commit = self.undo.contains(self.hash_key(key.get()))
+                    && !(is_frozen && self.find_alive(key.get(), now).is_some());
+                let waits = saving.awaits_commit
+                    || (state == CollectionState::Changing || is_busy) && !is_frozen;
                 if !waits {
                     saving.part = self.save_part(&mut saving, key.get(), state, out, now);
                 }
@@ -191,6 +223,11 @@ impl Shard {
                     break;
                 }
             } else if saving.position < END && buckets < SLICE_BUCKETS {
+                let (_, bits) = self.index.bucket_with((saving.position as u32).reverse_bits());
+                if self.undo.overlaps(saving.position..saving.position + (END >> bits)) {
+                    saving.awaits_commit = true;
+                    break;
+                }
                 self.save_bucket(&mut saving, out, now, &state_of);
                 buckets += 1;
             } else {

@@ -58,7 +58,24 @@ impl Pins {
         }
     }
 
-    /// Takes that back.
+    /// Whether `item` has exactly one pin.
+    pub(super) fn is_pinned_once(&self, item: ItemRef) -> bool {
+        self.pins.get(&item).is_some_and(|pin| pin.count == 1)
+    }
+
+    /// Exempts a newly pinned item from the share of values that are being sent.
+    pub(super) fn exempt(&mut self, item: ItemRef) {
+        if let Some(pin) = self.pins.get_mut(&item).filter(|pin| pin.count == 1) {
+            self.value_bytes -= u64::from(std::mem::take(&mut pin.value_bytes));
+        }
+    }
+
+    /// Frees the capacity that a long transaction has needed.
+    pub(super) fn shrink(&mut self) {
+        self.pins.shrink_to(4096);
+    }
+
+    /// Reverts [`Pins::mark_dead`].
     pub(super) fn revive(&mut self, item: ItemRef) {
         self.pins.get_mut(&item).expect("it is pinned").dead = false;
     }

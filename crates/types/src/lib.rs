@@ -20,6 +20,7 @@ pub mod hash;
 mod item_size;
 pub mod key;
 pub mod key_event;
+pub mod limit_errors;
 pub mod log_limiter;
 mod marks;
 mod packed_form;

@@ -34,6 +34,11 @@ pub trait Program: Debug + Send {
         false
     }
 
+    /// Whether it has ended at a limit, given its `reply`. Its transaction is then rolled back.
+    fn is_aborted(&self, reply: &Response<'_>) -> bool {
+        crate::limit_errors::reports_limit(reply)
+    }
+
     /// The only core at which [`Program::next`] may be called, if a part of its state cannot travel.
     fn home(&self) -> Option<u32> {
         None

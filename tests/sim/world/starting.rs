@@ -110,6 +110,7 @@ impl World {
         }
         if self.options.collections {
             settings.transaction_bytes_max = crate::workload::TRANSACTION_BYTES_MAX;
+            settings.reply_bytes_max = settings.transaction_bytes_max;
             // A short history, so that replicas fall behind it.
             settings.operation_bytes_max = if self.options.lies { 128 << 10 } else { 64 << 20 };
         }

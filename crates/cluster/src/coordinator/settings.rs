@@ -32,6 +32,8 @@ pub struct CoordinatorSettings {
     pub long_bytes: usize,
     /// Bytes of a transaction's requests, and of its answers.
     pub transaction_bytes_max: usize,
+    /// The maximum length of all replies of a transaction.
+    pub reply_bytes_max: usize,
     /// Bytes of what replicas are sent of one: it must fit into one message.
     pub effect_bytes_max: usize,
     /// How much of a transaction one turn does, in keys that are looked at; a request counts as four. At least 1.
@@ -72,6 +74,7 @@ impl CoordinatorSettings {
             operation_bytes_max: 64 << 20,
             long_bytes: LONG_BYTES,
             transaction_bytes_max: 1 << 20,
+            reply_bytes_max: 1 << 20,
             effect_bytes_max: 4 << 20,
             slice_work: 1024,
             hints: HintSettings::default(),

@@ -6,6 +6,7 @@ use crate::memory::Memory;
 use crate::progress::{PAUSED, Removal};
 use crate::run::{Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::Function;
+use ringlane_types::limit_errors;
 use ringlane_types::program::Told;
 use ringlane_types::stream_id::StreamId;
 
@@ -66,7 +67,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
     /// The next argument as the name of a group or consumer.
     pub(super) fn name(&mut self) -> Result<&'b [u8], Refusal> {
         let name = Some(self.argument()?).filter(|name| name.len() <= NAME_BYTES_MAX);
-        name.ok_or("ERR the name of a group or consumer has at most 256 bytes")
+        name.ok_or(limit_errors::LONG_GROUP_NAME)
     }
 
     /// The same of a group that there is, with the last id that it has delivered.

@@ -7,12 +7,12 @@ use super::{answer_entry, parse_bound};
 use crate::memory::Memory;
 use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::integer;
+use ringlane_types::limit_errors;
 use ringlane_types::stream_id::StreamId;
 
 /// Entries, groups, consumers and pending entries that XINFO STREAM FULL shows in all: it is not done in slices.
 const SHOWN_MAX: usize = 256;
-const TOO_MUCH: Refusal =
-    "ERR too much for XINFO STREAM FULL: give a lower COUNT, or use XINFO GROUPS and XPENDING";
+const TOO_MUCH: Refusal = limit_errors::LONG_STREAM_INFO;
 
 /// The first `most` of a range, which are taken from what may still be shown.
 fn some(range: Range<usize>, most: usize, left: &mut usize) -> Result<Range<usize>, Refusal> {

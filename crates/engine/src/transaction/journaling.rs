@@ -136,11 +136,11 @@ impl Engine {
             (transaction.verdict, transaction.failure) =
                 (Verdict::Failed, encoded(&Response::Unlogged));
         }
-        let before = self.shard.journal_records().len();
+        let before = self.shard.journal_position();
         self.shard.refuse_writes(false);
         let outcome = self.advance(transaction, now, budget);
         self.shard.refuse_writes(refuses);
-        let mut has_logged = self.shard.journal_records().len() > before;
+        let mut has_logged = self.shard.journal_position() > before;
         let is_on_all_keys = transaction.has_all_keys() || transaction.is_exclusive();
         let is_descending = !matches!(transaction.phase, Phase::Locking | Phase::Reading);
         let layout = (is_on_all_keys && is_descending).then(|| self.layout());

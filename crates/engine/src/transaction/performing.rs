@@ -1,14 +1,78 @@
 //! The requests of a transaction at one core, as many as a turn has time for.
 
-use super::{Part, Pause, Transaction, Verdict, decoded};
+use super::messages::encoded;
+use super::{OWN, Part, Pause, Phase, Transaction, Verdict, decoded};
 use crate::{Engine, quantum};
 use ringlane_shard::LongCall;
+use ringlane_types::codec;
 use ringlane_types::data::Data;
+use ringlane_types::limit_errors::abort_reason;
 use ringlane_types::request::{Allowance, NEEDS_SLICES, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::absence;
 
 impl Engine {
+    /// Executes and unlocks the part that is due. Returns the next core.
+    pub(super) fn finish_part(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<u32, Pause> {
+        let due = transaction.due;
+        if transaction.phase == Phase::Performing {
+            self.apply_part(transaction, now, budget)?;
+            // With a script all commands have executed by now. Otherwise a lower core may abort.
+            if transaction.script.is_none() && !transaction.parts[due].undo.is_empty() {
+                transaction.held_until.get_or_insert(due);
+            }
+            if transaction.held_until.is_some() && due > 0 {
+                return Ok(transaction.go_to(due - 1, Phase::Performing));
+            }
+            transaction.enter(Phase::Unlocking);
+        }
+        self.settle_part(transaction, now, budget)?;
+        self.unlock_part(transaction, budget)?;
+        Ok(match transaction.held_until {
+            Some(last) if due < last => transaction.go_to(due + 1, Phase::Unlocking),
+            None if due > 0 => transaction.go_to(due - 1, Phase::Performing),
+            _ => {
+                transaction.enter(Phase::Done);
+                transaction.client.core
+            }
+        })
+    }
+
+    fn apply_part(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        transaction.pause_if_long(budget)?;
+        let noted = self.shard.changes_noted();
+        let mut outcome = Ok(());
+        match (transaction.verdict, &transaction.transfer, transaction.on_all_keys) {
+            (Verdict::Performed, _, Some(what)) => self.perform_on_all_keys(what),
+            (Verdict::Performed, None, _) => match &transaction.script {
+                Some(script) => self.rearrange_databases(&script.databases),
+                None => outcome = self.perform_part(transaction, now, budget),
+            },
+            (Verdict::Performed, Some(_), _) => self.make_changes(transaction, now),
+            (_, _, Some(_)) => self.transactions.is_closed = false,
+            _ => {
+                if let Some(databases) = transaction.databases_at_last_flush() {
+                    self.rearrange_databases(&databases);
+                }
+            }
+        }
+        self.shard.sign_changes(noted, transaction.client.number());
+        if let Some(transfer) = &transaction.transfer {
+            self.shard.name_changes(noted, transfer.event);
+        }
+        outcome
+    }
+
     /// Performs the requests of a part.
     pub(super) fn perform_part(
         &mut self,
@@ -27,66 +91,82 @@ impl Engine {
         now: Instant,
         budget: &mut u32,
     ) -> Result<(), Pause> {
-        let (is_short, is_watch) = (transaction.is_short(), transaction.is_watch());
-        let is_own = transaction.client.core == self.config.core;
-        let Transaction { parts, position, number, room, is_inspection, unfinished, .. } =
-            transaction;
-        let Part { watched, requests, answers, scripted, .. } = &mut parts[transaction.due];
-        while let Some((message, next)) = requests.at(*position).filter(|_| *number < end) {
-            if !is_short && *budget == 0 {
-                return Err(Pause::Turn);
+        while transaction.number < end
+            && !transaction.has_failed()
+            && let Part { watched, requests, scripted, .. } = &transaction.parts[transaction.due]
+            && let Some((_, next)) = requests.at(transaction.position)
+        {
+            transaction.pause_if_long(budget)?;
+            let number = transaction.number;
+            if number >= watched.len() && scripted.claims.binary_search(&number).is_err() {
+                *budget = budget.saturating_sub(self.perform_due(transaction, now)?);
             }
-            if *number >= watched.len() && scripted.claims.binary_search(number).is_err() {
-                let work = self.shard.work();
-                let allowance = Allowance::of(*room);
-                let request = decoded(message, &self.transactions.databases);
-                let request = request.with_allowance(allowance);
-                let before = answers.bytes();
-                let mut answer = |response: &Response<'_>| match response {
-                    Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. } => {}
-                    Response::OverAllowance { value_bytes, .. } if transaction.is_lone => {
-                        transaction.verdict = Verdict::NeedsRoom(*value_bytes as usize);
-                    }
-                    response => answers.push_answer(response),
-                };
-                let link =
-                    transaction.script.as_mut().and_then(|it| Some((it, scripted.link(*number)?)));
-                if link.is_none() && request.operation.is_on_collection() {
-                    // A short transaction has no locks, so it cannot pause.
-                    let new = match (is_short, transaction.takes_parts) {
-                        (true, _) => LongCall::default,
-                        (false, true) => LongCall::in_parts,
-                        (false, false) => LongCall::sliced,
-                    };
-                    self.shard.lend_call(unfinished.take().unwrap_or_else(new));
-                }
-                if let Some((script, link)) = link {
-                    let moved = self.perform_link(script, link, &request, now, answers);
-                    *budget = budget.saturating_sub(moved);
-                } else if *is_inspection {
-                    match self.shard.execute(&request, now) {
-                        Response::Miss if is_watch => {
-                            let removals = self.shard.watch_absence(request.hash, now);
-                            answer(&Response::Data(Data(&absence(removals))));
-                        }
-                        response => answer(&response),
-                    }
-                } else {
-                    self.perform_alone(&request, now, answer);
-                }
-                *unfinished = self.shard.take_unfinished_call();
-                if unfinished.is_some() {
-                    return Err(Pause::Turn);
-                }
-                *room = room.saturating_sub(answers.bytes() - before);
-                let traffic = &mut self.traffic;
-                *if is_own { &mut traffic.taken } else { &mut traffic.served } += 1;
-                let work = self.shard.work().wrapping_sub(work);
-                let copied = quantum::of_input(message.len() + answers.bytes() - before);
-                *budget = budget.saturating_sub(1 + quantum::WORK_WEIGHT * work + copied);
-            }
-            (*position, *number) = (next, *number + 1);
+            (transaction.position, transaction.number) = (next, number + 1);
         }
         Ok(())
+    }
+
+    /// Executes the request that is due, or a slice of it. Returns its cost in requests.
+    fn perform_due(&mut self, transaction: &mut Transaction, now: Instant) -> Result<u32, Pause> {
+        let (is_short, is_watch) = (transaction.is_short(), transaction.is_watch());
+        let can_roll_back = transaction.can_roll_back();
+        let room = if can_roll_back { transaction.reply_room } else { transaction.room };
+        let Part { requests, answers, scripted, undo, .. } =
+            &mut transaction.parts[transaction.due];
+        let (message, _) = requests.at(transaction.position).expect("it is due");
+        let request =
+            decoded(message, &self.transactions.databases).with_allowance(Allowance::of(room));
+        let (work, before, mut limit_error) = (self.shard.work(), answers.bytes(), None);
+        let mut answer = |response: &Response<'_>| match response {
+            Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. } => {}
+            Response::OverAllowance { value_bytes, .. } if transaction.is_lone => {
+                transaction.verdict = Verdict::NeedsRoom(*value_bytes as usize);
+            }
+            response => match abort_reason(&request.operation, response) {
+                Some(reason) if can_roll_back => limit_error = Some(encoded(&reason)),
+                _ => answers.push_answer(response),
+            },
+        };
+        let link = transaction.script.as_mut().zip(scripted.link(transaction.number));
+        if link.is_none() && request.operation.is_on_collection() {
+            // A short transaction has no locks, so it cannot pause.
+            let new = match (is_short, transaction.takes_parts) {
+                (true, _) => LongCall::default,
+                (false, true) => LongCall::in_parts,
+                (false, false) => LongCall::sliced,
+            };
+            self.shard.lend_call(transaction.unfinished.take().unwrap_or_else(new));
+        }
+        let mut spent = 1;
+        if let Some((script, link)) = link {
+            spent += self.perform_link(script, link, &request, undo, now, answer);
+        } else if transaction.is_inspection {
+            match self.shard.execute(&request, now) {
+                Response::Miss if is_watch => {
+                    let removals = self.shard.watch_absence(request.hash, now);
+                    answer(&Response::Data(Data(&absence(removals))));
+                }
+                response => answer(&response),
+            }
+        } else if can_roll_back {
+            self.perform_undoably(undo, &request, now, answer);
+        } else {
+            self.perform_alone(&request, now, answer);
+        }
+        transaction.unfinished = self.shard.take_unfinished_call();
+        if transaction.unfinished.is_some() {
+            return Err(Pause::Turn);
+        }
+        let reply_bytes = answers.bytes() - before;
+        spent += quantum::of_input(message.len() + reply_bytes);
+        if let Some(error) = limit_error {
+            transaction.abort(&codec::decode_response(&error).expect(OWN));
+        } else if can_roll_back && request.operation.may_change() {
+            self.check_undo_limit(transaction);
+        }
+        transaction.count_reply(reply_bytes, self.config.shard.item_bytes_max as usize);
+        let is_own = transaction.client.core == self.config.core;
+        *if is_own { &mut self.traffic.taken } else { &mut self.traffic.served } += 1;
+        Ok(spent + quantum::WORK_WEIGHT * self.shard.work().wrapping_sub(work))
     }
 }

@@ -22,6 +22,7 @@ use ringlane_types::codec;
 use ringlane_types::data::Data;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
+use ringlane_types::limit_errors;
 use ringlane_types::program::{
     Ask, Program, ProgramCall, ProgramContext, ProgramNeeds, ProgramStep, Reach, Told,
 };
@@ -29,8 +30,7 @@ use ringlane_types::request::{Get, NEEDS_SLICES, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::transaction::Expected;
 
-pub(super) const UNDECLARED: &[u8] =
-    b"-ERR the key was not named beforehand, so it is not locked\r\n";
+pub(super) const UNDECLARED: &[u8] = limit_errors::UNDECLARED_KEY;
 /// What an argument of a request counts, in requests: each may be looked up or stored.
 const ARGUMENT_REQUESTS: u32 = 2;
 
@@ -266,7 +266,8 @@ impl Engine {
         let is_alone = transaction.script.as_ref().is_some_and(|it| it.programs.is_alone);
         let is_few =
             matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
-        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding);
+        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
+            || self.shard.snapshot_awaits_commit();
         if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
             return 0;
         }
@@ -339,10 +340,15 @@ impl Engine {
         number: usize,
         now: Instant,
     ) -> u32 {
-        let Transaction { script, parts, room, room_max, verdict, .. } = transaction;
+        let Transaction { script, parts, room, room_max, reply_room, verdict, .. } = transaction;
         let programs = &mut script.as_mut().expect("programs are legs").programs;
-        let context =
-            self.program_context(now, *room, if programs.is_alone { *room_max } else { *room });
+        let context = match programs.is_alone {
+            true => self.program_context(now, *room, *room_max),
+            false => ProgramContext {
+                answer_bytes_max: *reply_room,
+                ..self.program_context(now, *room, *room)
+            },
+        };
         let running = &mut programs.running[number];
         let program = running.program.as_mut().expect("it is not done");
         match program.next(&context) {
@@ -352,8 +358,14 @@ impl Engine {
                 let before = programs.answers.bytes();
                 programs.answers.push_answer(&response);
                 let bytes = programs.answers.bytes() - before;
-                (*room, running.program) = (room.saturating_sub(bytes), None);
-                running.request = Vec::new();
+                let (message, _) = programs.answers.at(before).expect("it was just added");
+                let is_aborted = self.cluster_part.is_none()
+                    && program.is_aborted(&codec::decode_response(message).expect(OWN));
+                (running.program, running.request) = (None, Vec::new());
+                if let Some(error) = is_aborted.then(|| message.to_vec()) {
+                    transaction.abort(&codec::decode_response(&error).expect(OWN));
+                }
+                transaction.count_reply(bytes, self.config.shard.item_bytes_max as usize);
                 return 1 + quantum::of_input(bytes);
             }
             ProgramStep::Ask(Ask { key, database, mut operation, told }) => {
@@ -385,7 +397,7 @@ impl Engine {
         told: Told,
         now: Instant,
     ) -> Result<u32, Pause> {
-        let Transaction { script, unfinished, client, .. } = transaction;
+        let Transaction { script, parts, unfinished, client, .. } = transaction;
         let running = &mut script.as_mut().expect("programs are legs").programs.running[number];
         let program = running.program.as_mut().expect("it has asked");
         let request = super::decoded(&running.request, &self.transactions.databases);
@@ -403,7 +415,8 @@ impl Engine {
             spent += ARGUMENT_REQUESTS * call.arguments.count() as u32;
             self.shard.lend_call(unfinished.take().unwrap_or_else(LongCall::sliced));
         }
-        self.perform_alone(&request, now, |response| match response {
+        let here = place_of(parts, self.config.core);
+        self.perform_undoably(&mut parts[here].undo, &request, now, |response| match response {
             Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. } => {}
             response => {
                 spent += quantum::of_input(codec::encoded_response_bytes(response));
@@ -424,6 +437,9 @@ impl Engine {
         let traffic = &mut self.traffic;
         *if client.core == self.config.core { &mut traffic.taken } else { &mut traffic.served } +=
             1;
+        if request.operation.may_change() {
+            self.check_undo_limit(transaction);
+        }
         Ok(spent + quantum::WORK_WEIGHT * self.shard.work().wrapping_sub(work))
     }
 }

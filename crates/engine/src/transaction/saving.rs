@@ -11,10 +11,16 @@ use ringlane_types::time::{Deadline, Instant};
 
 impl Engine {
     /// Appends the records of the next slice of a snapshot that the shard has begun. False after the last one.
-    /// If the core `has_stopped`, a collection that a command has left half changed is left out.
+    /// If the core `has_stopped`, open transactions are rolled back, and a collection that a single
+    /// command has left half changed is left out.
     pub fn save_slice(&mut self, out: &mut Vec<u8>, now: Instant, has_stopped: bool) -> bool {
         if self.transactions.saved_until.is_none() {
             self.transactions.saved_until = Some(self.current_until(now));
+        }
+        if has_stopped {
+            // Every program has an undo log, so no partial result remains.
+            self.transactions.locks.note_all_whole();
+            self.shard.roll_back_all(now);
         }
         let changing: Vec<_> = self.unfinished_keys().collect();
         let is_changing =

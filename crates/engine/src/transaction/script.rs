@@ -9,11 +9,11 @@
 //!
 //! Refused: sending the stages off from the connection, which may have to wait for its client with keys locked.
 
-use super::messages::Messages;
 use super::program::Programs;
 use super::{Part, Pause, Phase, SHORT_ANSWER_BYTES, Transaction, Verdict, decoded, place_of};
 use crate::{Engine, quantum};
 use ringlane_functions::Chain;
+use ringlane_shard::UndoLog;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::key_event::KeyEvent;
@@ -44,6 +44,9 @@ pub(super) struct Script {
     pub(super) databases: DatabaseMap,
     /// What each [`Leg::Count`] has found, the first one last once it is done.
     counts: Vec<u64>,
+    /// `databases` at each [`Leg::Flush`], and how many of those have executed.
+    databases_at_flush: Vec<DatabaseMap>,
+    flushes: usize,
 }
 
 /// What is done without leaving a core, or on one core after the other.
@@ -158,6 +161,9 @@ impl Transaction {
         }
         let script = self.begin_stage();
         script.is_exclusive = true;
+        if let Some(Leg::Flush(_)) = leg {
+            script.databases_at_flush.push(script.databases);
+        }
         script.legs.extend(leg.map(|leg| match leg {
             Leg::Flush(databases) => Leg::Flush(script.databases.stored_in(databases)),
             Leg::Count(database) => Leg::Count(script.databases.stored(database)),
@@ -179,8 +185,12 @@ impl Transaction {
 
     /// How many flushes it has made among other commands.
     pub fn flushes(&self) -> usize {
-        let scripts = self.script.iter().filter(|_| self.verdict == Verdict::Performed);
-        scripts.flat_map(|script| &script.legs).filter(|leg| matches!(leg, Leg::Flush(_))).count()
+        self.script.as_ref().map_or(0, |script| script.flushes)
+    }
+
+    /// The swaps of databases that its last flush has committed.
+    pub(super) fn databases_at_last_flush(&self) -> Option<DatabaseMap> {
+        Some(self.script.as_ref()?.databases_at_flush[self.flushes().checked_sub(1)?])
     }
 
     /// The next number of keys that it has found.
@@ -273,8 +283,11 @@ impl Engine {
             if *budget == 0 {
                 return Err(Pause::Turn);
             }
-            *budget = budget.saturating_sub(ALL_KEYS_REQUESTS);
             if let Leg::Flush(databases) = leg {
+                if !self.shard.commit(&mut transaction.parts[visited].undo, budget) {
+                    return Err(Pause::Turn);
+                }
+                script.flushes += usize::from(visited == 0);
                 self.flush_now(databases);
             } else if let Leg::Count(database) = leg {
                 let stored = self.transactions.databases.stored(database);
@@ -283,6 +296,7 @@ impl Engine {
                     .counts
                     .push(before.unwrap_or(0) + self.shard.database_items()[stored.index()]);
             }
+            *budget = budget.saturating_sub(ALL_KEYS_REQUESTS);
             let is_last = visited + 1 == transaction.parts.len();
             script.due = if is_last { (due + 1, 0) } else { (due, visited + 1) };
         }
@@ -312,18 +326,19 @@ impl Engine {
         script: &mut Script,
         (link, event): (Link, Option<KeyEvent>),
         request: &Request<'_>,
+        undo: &mut UndoLog,
         now: Instant,
-        answers: &mut Messages,
+        answer: impl FnMut(&Response<'_>),
     ) -> u32 {
         let (noted, before) = (self.shard.changes_noted(), script.chain.bytes());
         let perform = |request: &Request<'_>, show: &mut dyn FnMut(&Response<'_>)| {
             if request.operation.may_change() {
-                self.perform_alone(request, now, show);
+                self.perform_undoably(undo, request, now, show);
             } else {
                 show(&self.shard.execute(request, now));
             }
         };
-        script.chain.follow((link, request), perform, |response| answers.push_answer(response));
+        script.chain.follow((link, request), perform, answer);
         if let Some(event) = event {
             self.shard.name_changes(noted, event);
         }

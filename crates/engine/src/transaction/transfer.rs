@@ -14,6 +14,7 @@ use ringlane_functions::{
     COMMON_STEPS_MAX, COMMON_TOO_LONG, combine_bits, common_steps, common_subsequence,
 };
 use ringlane_protocol::resp::{RespCommand, TransferKind, TransferOutcome};
+use ringlane_shard::UndoLog;
 use ringlane_types::call::{Arguments, Call, CommonForm, Function};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, DataItem, DataWriter};
@@ -357,7 +358,9 @@ impl Engine {
                 return;
             }
             let request = decoded(message, &self.transactions.databases);
-            self.perform_alone(&request, now, |response| {
+            // A store that fails may have removed the old target.
+            let mut undo = UndoLog::default();
+            self.perform_undoably(&mut undo, &request, now, |response| {
                 let is_done = matches!(
                     response,
                     Response::Stored { .. } | Response::Deleted | Response::NotFound
@@ -366,6 +369,7 @@ impl Engine {
                     transfer.respond(response);
                 }
             });
+            self.settle_now(undo, transfer.response.is_some(), now);
         }
     }
 }

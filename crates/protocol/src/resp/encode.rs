@@ -7,12 +7,13 @@ use crate::{AdminAnswer, Output, Reply};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
 use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::limit_errors;
 use ringlane_types::request::{Hit, Response};
 use ringlane_types::time::{Deadline, Instant};
 
 /// The error for a lack of memory.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-const TOO_LARGE: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+const TOO_LARGE: &str = limit_errors::LONG_VALUE;
 const UNCERTAIN: &str = "ERR outcome unknown: the node that keeps the key went away";
 const FORBIDDEN: &str = "NOPERM this user has no permissions for the command or its key";
 /// In Redis' own words, by which some clients know it.

@@ -1,21 +1,18 @@
 //! A large collection as it was before a transaction of a cluster, which may have to be undone; and what else the
 //! shard must know of one that takes several turns.
 //!
-//! Its item is pinned and the list of its blocks is copied: 24 bytes for each 2 KiB. A block is copied before it
-//! first changes, and none is freed until the end. Refused: an inverse for each command.
+//! The item is pinned, and `block_undo` keeps its elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::item::{self, Head};
+use crate::item::Head;
 use crate::record::naming;
 use crate::{LiveRecord, Shard};
-use ringlane_collections::{BlockId, Collection};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{ItemRef, Request, Value};
 use ringlane_types::time::{Deadline, Instant};
 
-/// What is kept of a block besides its content, and of a checkpoint besides its blocks and its key.
-const BLOCK_BYTES: usize = 24;
+/// The size of a checkpoint without its blocks and its key.
 const CHECKPOINT_BYTES: usize = 512;
 
 /// The checkpoints of the transaction that is at work.
@@ -44,11 +41,6 @@ struct Checkpoint {
     hash: KeyHash,
     head: Head,
     deadline: Deadline,
-    collection: Box<Collection>,
-    /// The chunks that have changed, as they were; `None` for new ones.
-    chunks: BTreeMap<u32, Option<Box<[u8]>>>,
-    /// Those that it has given up.
-    freed: Vec<BlockId>,
 }
 
 impl Shard {
@@ -77,53 +69,27 @@ impl Shard {
     /// Bytes of the checkpoints, and of the journal's records that wait for their end.
     pub fn checkpoint_bytes(&self) -> usize {
         let checkpoints = &self.collections.replication.checkpoints;
-        if checkpoints.are_none() { 0 } else { checkpoints.bytes + self.journal_bytes() }
+        let bytes = checkpoints.bytes + self.collections.block_undo.bytes();
+        if checkpoints.are_none() { 0 } else { bytes + self.journal_bytes() }
     }
 
     /// Remembers the large collection of a key until [`Shard::end_checkpoints`].
     pub fn checkpoint(&mut self, (key, hash): (&[u8], KeyHash), now: Instant) {
         self.finish_backlog(key, hash, now);
         let Some(head) = self.collection_of(&naming((key, hash)), now) else { return };
-        let Some(chain) = head.chain(self.slab.memory()) else { return };
+        if !self.save_blocks(&head) {
+            return;
+        }
         self.pin(head.item);
-        let checkpoint = Checkpoint {
-            key: key.to_vec(),
-            hash,
-            head,
-            deadline: self.deadline_of(&head),
-            collection: self.chains[chain as usize].collection.clone().expect("one of this type"),
-            chunks: BTreeMap::new(),
-            freed: Vec::new(),
-        };
+        let checkpoint =
+            Checkpoint { key: key.to_vec(), hash, head, deadline: self.deadline_of(&head) };
         let journal_bytes = self.journal_records().len();
         let checkpoints = &mut self.collections.replication.checkpoints;
         if checkpoints.are_none() {
             (checkpoints.bytes, checkpoints.journal_bytes) = (0, journal_bytes);
         }
-        checkpoints.bytes +=
-            CHECKPOINT_BYTES + key.len() + BLOCK_BYTES * checkpoint.collection.block_count();
+        checkpoints.bytes += CHECKPOINT_BYTES + key.len();
         checkpoints.by_item.insert(head.item.0, checkpoint);
-    }
-
-    /// Lets a checkpoint copy a block of the item `owner` that is about to change.
-    pub(crate) fn preserve_for_checkpoint(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
-        let Checkpoints { by_item, bytes, .. } = &mut self.collections.replication.checkpoints;
-        if let Some(checkpoint) = by_item.get_mut(&owner.0) {
-            let (slab, chunk) = (&self.slab, ItemRef(block.0));
-            let copy = || slab.memory()[item::offset(chunk)..][..slab.chunk_bytes_of(chunk)].into();
-            checkpoint.chunks.entry(block.0).or_insert_with(|| {
-                *bytes += BLOCK_BYTES + if is_new { 0 } else { slab.chunk_bytes_of(chunk) };
-                (!is_new).then(copy)
-            });
-        }
-    }
-
-    /// Frees a block of the item `owner`, unless a checkpoint may need it.
-    pub(super) fn free_block(&mut self, owner: ItemRef, block: BlockId) {
-        match self.collections.replication.checkpoints.by_item.get_mut(&owner.0) {
-            Some(checkpoint) => checkpoint.freed.push(block),
-            None => drop(self.slab.free(ItemRef(block.0))),
-        }
     }
 
     /// Ends all checkpoints. If it `restores`, their keys have what they had then.
@@ -141,7 +107,7 @@ impl Shard {
                 if restores {
                     shard.restore(checkpoint, now);
                 } else {
-                    checkpoint.freed.iter().for_each(|it| _ = shard.slab.free(ItemRef(it.0)));
+                    shard.release_blocks(item, &mut { u32::MAX });
                 }
                 shard.unpin(item);
             });
@@ -149,24 +115,13 @@ impl Shard {
     }
 
     fn restore(&mut self, checkpoint: Checkpoint, now: Instant) {
-        let Checkpoint { key, hash, head, deadline, collection, chunks, .. } = checkpoint;
+        let Checkpoint { key, hash, head, deadline } = checkpoint;
         let request = naming((&key, hash));
         self.note_replica(&key, hash, now);
         self.journal_later();
         // Who waits for elements may have found none between two slices.
         self.note_filled(&request);
-        for (chunk, copy) in chunks {
-            let Some(copy) = copy else {
-                self.slab.free(ItemRef(chunk));
-                continue;
-            };
-            self.slab.memory_mut()[item::offset(ItemRef(chunk))..][..copy.len()]
-                .copy_from_slice(&copy);
-        }
-        let chain = head.chain(self.slab.memory()).expect("it is large");
-        self.collections.backlogs.forget(chain);
-        let bytes = collection.bytes();
-        self.chains[chain as usize].collection = Some(collection);
+        let bytes = self.restore_blocks(&head);
         self.next_cas = head.version;
         if self.pins.is_dead(head.item) && !self.revive(&request, head.item, now) {
             return self.remove_record(&key, hash);
@@ -179,9 +134,13 @@ impl Shard {
     }
 
     /// Makes a pinned item that was removed that of its key again. False if the index has no room.
-    fn revive(&mut self, request: &Request<'_>, item: ItemRef, now: Instant) -> bool {
+    pub(crate) fn revive(&mut self, request: &Request<'_>, item: ItemRef, now: Instant) -> bool {
         self.drop_record(request.key, request.hash);
-        if !self.make_index_room(request.hash, now) {
+        // The item was counted before, so the limit on items does not apply.
+        let items_max = std::mem::replace(&mut self.items_max, u64::MAX);
+        let has_room = self.make_index_room(request.hash, now);
+        self.items_max = items_max;
+        if !has_room {
             return false;
         }
         self.pins.revive(item);

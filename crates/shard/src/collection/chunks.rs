@@ -36,6 +36,7 @@ impl Memory for Chunks<'_> {
         let chunk = self.shard.allocate_chunk(class, self.now)?;
         item::write_piece(self.shard.slab.memory_mut(), chunk, self.owner);
         self.announce(BlockId(chunk.0), true);
+        self.shard.save_block(self.owner, BlockId(chunk.0), true);
         Some(BlockId(chunk.0))
     }
 
@@ -53,6 +54,7 @@ impl Memory for Chunks<'_> {
 
     fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
         self.announce(block, false);
+        self.shard.save_block(self.owner, block, false);
         let (slab, chunk) = (&mut self.shard.slab, ItemRef(block.0));
         let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
         &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]
@@ -69,7 +71,7 @@ impl Memory for Chunks<'_> {
     }
 
     fn label(&mut self, block: BlockId, label: BlockLabel) {
-        self.shard.preserve_for_checkpoint(self.owner, block, false);
+        self.shard.save_block(self.owner, block, false);
         self.shard.label(ItemRef(block.0), label);
     }
 }

@@ -6,6 +6,7 @@ use ringlane_collections::Collection;
 use ringlane_types::ValueType;
 use ringlane_types::call::Call;
 use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::limit_errors;
 use ringlane_types::request::{ItemRef, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -13,8 +14,7 @@ use ringlane_types::time::{Deadline, Instant};
 const COPIED_BYTES_MAX: usize = 8 << 20;
 /// The same if it can be copied in pieces instead.
 const SHORT_COPY_BYTES_MAX: usize = 64 << 10;
-const TOO_LARGE: &[u8] =
-    b"-ERR collections of more than 8 MiB are copied and renamed only outside MULTI and scripts\r\n";
+const TOO_LARGE: &[u8] = limit_errors::LONG_COPY;
 
 impl Shard {
     /// Answers with a copy of a collection and its deadline; with nothing if there is none. With an argument, a long

@@ -54,7 +54,7 @@ impl Default for FieldExpiry {
 
 impl FieldExpiry {
     /// Has a hash be swept at this time, unless it is due before.
-    pub(super) fn note(&mut self, hash: KeyHash, at: Instant) {
+    pub(crate) fn note(&mut self, hash: KeyHash, at: Instant) {
         let bits = hash.to_bits();
         if self.due.get(&bits).is_some_and(|due| *due <= at) {
             return;

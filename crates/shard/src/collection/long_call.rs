@@ -94,6 +94,12 @@ impl Shard {
         self.collections.puts_off_long = false;
     }
 
+    /// Lets commands on collections reply with up to `bytes`, if that exceeds the usual limit.
+    /// Zero restores the usual limit.
+    pub fn raise_reply_limit(&mut self, bytes: usize) {
+        self.collections.reply_bytes_max = bytes;
+    }
+
     /// Changes up to which size collections stay packed, for those that grow from now on.
     pub fn set_thresholds(&mut self, thresholds: Thresholds) {
         self.collections.thresholds = thresholds;

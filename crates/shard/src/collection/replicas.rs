@@ -46,7 +46,7 @@ impl Replication {
     /// Whether anybody has to hear of a block before it changes.
     #[inline]
     pub(super) fn watches_blocks(&self) -> bool {
-        !self.exports.is_empty() || !self.checkpoints.are_none()
+        !self.exports.is_empty()
     }
 }
 

@@ -134,7 +134,6 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn preserve_block(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
         self.preserve_for_exports(owner, block, is_new);
-        self.preserve_for_checkpoint(owner, block, is_new);
         self.preserve_for_readings(owner, block, is_new);
         let Some(mut saving) = self.saving.take() else { return };
         if let Some(frozen) = saving.frozen() {

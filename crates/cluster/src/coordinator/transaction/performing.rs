@@ -10,6 +10,7 @@ use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::data::{Data, NextPart};
 use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, abort_reason, allows_long_reply};
 use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Allowance, Get, Operation as Command, Request, Response};
 use ringlane_types::transaction::{Expected, Link, Role, TransactionStep, absence, seen_in};
@@ -39,8 +40,10 @@ pub(super) struct Steps {
     pub has_begun: bool,
     /// They have used a key of which other nodes may have a newer record.
     pub is_trial: bool,
-    /// Some were programs, so their answers could not be foreseen.
-    has_programs: bool,
+    /// They include a program or a reply that is longer than any estimate.
+    may_exceed_estimate: bool,
+    /// The reply for [`Refusal::Limit`].
+    pub limit_error: Vec<u8>,
 }
 
 impl Steps {
@@ -49,10 +52,25 @@ impl Steps {
         self.answers.len() + self.chain.bytes() + self.program.as_ref().map_or(0, |it| it.1)
     }
 
-    /// Refuses the answers of programs that their client has no room for.
+    /// Aborts the transaction with the error of a command that has met a limit.
+    fn abort(&mut self, reason: &Response<'_>) -> Refusal {
+        self.limit_error = match reason {
+            Response::OutOfMemory => return Refusal::NoMemory,
+            Response::TooLarge => format!("-{LONG_VALUE}\r\n").into_bytes(),
+            Response::Data(Data(reply @ [b'-', error @ ..]))
+                if !error.starts_with(LONG_REPLY.as_bytes()) =>
+            {
+                reply.to_vec()
+            }
+            _ => return Refusal::TooLarge,
+        };
+        Refusal::Limit
+    }
+
+    /// Refuses replies that the client has no room for. Not every length can be estimated.
     pub(super) fn check_room(&self, allowance: usize) -> Result<(), Refusal> {
         match self.answers.len() {
-            bytes if self.has_programs && bytes > allowance => {
+            bytes if self.may_exceed_estimate && bytes > allowance => {
                 Err(Refusal::NeedsRoom(bytes + bytes / 8))
             }
             _ => Ok(()),
@@ -133,17 +151,16 @@ impl Coordinator {
             }
             steps.answers.extend_from_slice(&(answer.len() as u32).to_le_bytes());
             steps.answers.extend_from_slice(&answer);
-            match (step.role, codec::decode_response(&answer).expect("of the store")) {
-                (
-                    Role::Required | Role::Copy | Role::Link(_),
-                    Response::OutOfMemory | Response::TooLarge,
-                ) => {
-                    return Err(Refusal::NoMemory);
-                }
-                (Role::Copy, Response::NotStored) => break,
+            let response = codec::decode_response(&answer).expect("of the store");
+            // A script may return any error, so `run_program` decides for it.
+            let is_script = matches!(step.request.operation, Command::Call(it) if it.function == Function::Script);
+            match abort_reason(&step.request.operation, &response) {
+                Some(reason) if !is_script => return Err(steps.abort(&reason)),
+                _ if matches!((step.role, response), (Role::Copy, Response::NotStored)) => break,
                 _ => (steps.previous, steps.at) = (Some(steps.at), next),
             }
-            if steps.answers.len() > self.settings.transaction_bytes_max
+            steps.may_exceed_estimate |= steps.answers.len() > self.settings.transaction_bytes_max;
+            if steps.answers.len() > self.settings.reply_bytes_max
                 || steps.carried_bytes > CARRIED_BYTES_MAX
             {
                 return Err(Refusal::TooLarge);
@@ -280,7 +297,13 @@ impl Coordinator {
             draft.limit(bytes_max, bytes_max / FRESH_PART);
             state.is_written |= turn.held_version(key) == work.version;
         } else {
+            // Writes keep the usual limit, since replicas repeat them under it.
+            if matches!(request.operation, Command::Call(call) if allows_long_reply(call.function))
+            {
+                turn.store.raise_reply_limit(self.settings.reply_bytes_max);
+            }
             self.execute_request(&mut { *request }, Version::NONE, responses, turn);
+            turn.store.raise_reply_limit(0);
         }
         let bytes = state.undo_bytes();
         let copied = responses.len() - start + bytes.saturating_sub(bytes_before);

@@ -161,6 +161,7 @@ impl Coordinator {
             Err(Refusal::NeedsRoom(it)) => Some(TransactionOutcome::NeedsRoom(it as u32).to_data()),
             Err(Refusal::OtherTag) => Some(OTHER_TAG.to_vec()),
             Err(Refusal::TooLarge) => Some(TOO_LARGE.to_vec()),
+            Err(Refusal::Limit) => Some(run.steps.limit_error.clone()),
             Err(Refusal::TooSlow) => Some(TOO_SLOW.to_vec()),
             Err(Refusal::NoMemory) => None,
         };

@@ -24,6 +24,8 @@ pub(super) enum Refusal {
     Changed,
     NeedsRoom(usize),
     TooLarge,
+    /// A command has met a limit, and the steps hold its error.
+    Limit,
     TooSlow,
     NoMemory,
     Busy,

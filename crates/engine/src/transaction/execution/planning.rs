@@ -6,8 +6,9 @@ use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::adjusting::limit_deadline;
 use crate::{Engine, Session, quantum};
 use ringlane_protocol::resp::{RespForm, TransactionCommand, Watched};
-use ringlane_protocol::{Context, Reply, ReplyForm, Step};
+use ringlane_protocol::{Answer, Context, Reply, ReplyForm, Step};
 use ringlane_types::command::Access;
+use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Get, Operation, Request, Store};
 use ringlane_types::time::Deadline;
@@ -122,6 +123,9 @@ impl Engine {
                     self.note_read(session, request.key);
                 }
                 self.plan_request(request, transaction, context);
+            }
+            Step::Answer { answer: Answer::Bytes(reply), .. } if is_limit_error(reply) => {
+                return Err(String::from_utf8_lossy(reply[1..].trim_ascii_end()).into_owned());
             }
             Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => *position += consumed,
             Step::Transaction {

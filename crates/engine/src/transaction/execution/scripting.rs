@@ -98,6 +98,10 @@ struct LentRunner {
 }
 
 impl LentRunner {
+    fn is_aborted(&self) -> bool {
+        self.runner.as_ref().is_some_and(|runner| runner.is_aborted())
+    }
+
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
         self.runner.as_mut().expect("it has begun").next(&self.host, context)
     }
@@ -161,5 +165,9 @@ impl Program for ScriptProgram {
 
     fn answered(&mut self, response: &Response<'_>) {
         self.lent.answered(response);
+    }
+
+    fn is_aborted(&self, _: &Response<'_>) -> bool {
+        self.lent.is_aborted()
     }
 }

@@ -22,6 +22,7 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
 use ringlane_protocol::{Context, Reply, ReplyForm, Step};
+use ringlane_shard::UndoLog;
 use ringlane_types::call::{Arguments, Call, Function};
 use ringlane_types::codec;
 use ringlane_types::command::Access;
@@ -91,7 +92,7 @@ impl Engine {
         if self.cluster_part.is_some() {
             return self.plan_script_step(transaction, &host, &call);
         }
-        // Among other commands its answer has as much room as one value.
+        // Among other commands the room of one value is reserved for its reply.
         self.plan_script_call(transaction, host, call, self.config.shard.item_bytes_max as usize);
         Ok(())
     }
@@ -172,12 +173,23 @@ impl Engine {
             await_script(session, asked, context.now, stage);
         } else {
             let (needs, here) = (needs_of(&call, Reach::Cores), self.config.core);
-            let logged = self.shard.journal_records().len();
+            let logged = self.shard.journal_position();
             session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
             let mut runner = host.begin(here, call);
             self.shard.hold_change(true);
-            match self.run_at_once(session, (&host, &mut runner, form), context, out, outbox) {
-                Ok(()) => host.end(here, runner),
+            let mut undo = UndoLog::default();
+            match self.run_at_once(
+                session,
+                (&host, &mut runner, form),
+                &mut undo,
+                context,
+                out,
+                outbox,
+            ) {
+                Ok(()) => {
+                    self.settle_now(undo, runner.is_aborted(), context.now);
+                    host.end(here, runner);
+                }
                 Err(pending) => {
                     let mut transaction = self.lone_transaction(context, outbox);
                     let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
@@ -187,6 +199,7 @@ impl Engine {
                         std::iter::empty(),
                         database,
                     );
+                    transaction.parts[0].undo = undo;
                     self.take_over(&mut transaction, pending, logged);
                     outbox.transact(here, transaction);
                     await_script(session, asked, context.now, Stage::Away);
@@ -248,6 +261,7 @@ impl Engine {
             && self.cluster_part.is_none()
             && self.transactions.are_none()
             && self.journal_admits()
+            && !self.shard.snapshot_awaits_commit()
     }
 
     fn lone_transaction(&self, context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
@@ -265,7 +279,7 @@ impl Engine {
         if let Some((request, told)) = pending {
             transaction.set_due_request(request, (self.config.core, told));
         }
-        if self.shard.journal_records().len() > logged {
+        if self.shard.journal_position() > logged {
             self.open_in_journal(transaction);
         }
     }
@@ -275,6 +289,7 @@ impl Engine {
         &mut self,
         session: &mut Session,
         (host, runner, form): (&ScriptHost, &mut Runner, RespForm),
+        undo: &mut UndoLog,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
@@ -300,7 +315,8 @@ impl Engine {
                     // The request borrows from the runner, so the response waits here.
                     let (told, noted) = (ask.told, self.shard.changes_noted());
                     let asked = (ask, owner);
-                    let Some(requests) = self.perform_at_once(asked, context, &mut request) else {
+                    let Some(requests) = self.perform_at_once(asked, undo, context, &mut request)
+                    else {
                         break Err(Some((std::mem::take(&mut request), told)));
                     };
                     self.shard.sign_changes(noted, owner.number());
@@ -323,6 +339,7 @@ impl Engine {
     fn perform_at_once(
         &mut self,
         (ask, owner): (Ask<'_>, ClientRef),
+        undo: &mut UndoLog,
         context: &Context<'_>,
         message: &mut Vec<u8>,
     ) -> Option<u32> {
@@ -341,7 +358,7 @@ impl Engine {
             codec::encode_response(response, message);
         };
         if self.config.core_count == 1 || self.owner(&asked) == self.config.core {
-            self.perform_alone(&request, context.now, keep);
+            self.perform_undoably(undo, &request, context.now, keep);
         } else {
             keep(&Response::Data(Data(UNDECLARED)));
         }

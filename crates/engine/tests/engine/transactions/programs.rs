@@ -102,7 +102,7 @@ fn there_is_room_for_what_a_later_command_reads_of_a_result() {
     node.run();
 }
 
-/// The keys and the numbers of their elements that the cores would save if they stopped now.
+/// Stops the cores. Returns the keys that they save, with the numbers of their elements.
 fn saved(node: &mut Node) -> BTreeMap<String, usize> {
     let (mut records, mut counts) = (Vec::new(), BTreeMap::new());
     for engine in &mut node.engines {
@@ -120,17 +120,22 @@ fn saved(node: &mut Node) -> BTreeMap<String, usize> {
 #[test]
 fn a_snapshot_has_no_part_of_what_a_command_stores_or_takes() {
     for command in ["SORT list BY nosort STORE list", "LMPOP 2 none list LEFT COUNT 1200"] {
-        let mut node = prepared(0, |_| format!("RPUSH list{}", " element".repeat(100)));
-        node.add(client(1, move |_| vec![command.into()], drop));
-        let last = node.clients.len() - 1;
-        while !node.clients[last].is_done {
-            node.feed(last);
-            (0..node.lanes.len()).for_each(|lane| node.deliver(lane));
-            (0..CORES).for_each(|core| node.advance(core));
-            for (key, count) in saved(&mut node) {
-                assert_eq!((&*key, count), ("list", 1200), "{command}");
+        for turns in 1.. {
+            let mut node = prepared(0, |_| format!("RPUSH list{}", " element".repeat(100)));
+            node.add(client(1, move |_| vec![command.into()], drop));
+            let last = node.clients.len() - 1;
+            for _ in 0..turns {
+                node.feed(last);
+                (0..node.lanes.len()).for_each(|lane| node.deliver(lane));
+                (0..CORES).for_each(|core| node.advance(core));
+            }
+            let saved = Vec::from_iter(saved(&mut node));
+            let is_popped = command.starts_with("LMPOP") && saved.is_empty();
+            assert!(is_popped || saved == [("list".into(), 1200)], "{command}: {saved:?}");
+            if node.clients[last].is_done {
+                assert_eq!(is_popped, command.starts_with("LMPOP"));
+                break;
             }
         }
-        assert_eq!(saved(&mut node).len(), usize::from(command.starts_with("SORT")));
     }
 }

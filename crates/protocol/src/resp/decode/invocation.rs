@@ -7,8 +7,9 @@ use crate::{AdminCommand, Answer, Context, Reply, ReplyForm, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::{Data, DataWriter};
 use ringlane_types::key::Database;
+use ringlane_types::limit_errors;
 
-pub(super) const KEY_LENGTH: Refusal = Refusal::Borrowed("ERR a key has 1 to 65535 bytes");
+pub(super) const KEY_LENGTH: Refusal = Refusal::Borrowed(limit_errors::KEY_LENGTH);
 
 /// A whole command.
 #[derive(Clone, Copy)]

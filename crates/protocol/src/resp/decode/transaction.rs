@@ -14,6 +14,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
+use ringlane_types::limit_errors;
 use ringlane_types::transaction::Seen;
 
 /// What a connection has said since MULTI or WATCH.
@@ -346,7 +347,7 @@ impl<'b> Invocation<'b, '_> {
         let limits = self.context.limits;
         // All or none: one that is refused later would leave the others stored.
         if !{ pairs }.skip(1).step_by(2).all(|value| limits.value_fits(value.len())) {
-            return Err("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into());
+            return Err(limit_errors::LONG_VALUE.into());
         }
         Ok(self.transact(TransactionCommand::StoreIfNone(pairs)))
     }

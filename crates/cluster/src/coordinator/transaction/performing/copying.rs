@@ -77,7 +77,10 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Result<Answered, Refusal> {
         let mut own = Vec::new();
-        let answered = self.run_program(steps, work, request.database(), &mut own, turn)?;
+        let answered = match self.run_program(steps, work, request.database(), &mut own, turn) {
+            Err(Refusal::NoMemory) => return Err(refusal_for_loss(source, work, turn)),
+            outcome => outcome?,
+        };
         if let Answered::Yes = answered {
             let Ok(Response::Data(Data(b":1\r\n"))) = codec::decode_response(&own) else {
                 return Err(refusal_for_loss(source, work, turn));

@@ -35,7 +35,7 @@ impl Coordinator {
     /// Makes `program` that of the present step.
     pub(super) fn begin_program(&self, steps: &mut Steps, program: Box<dyn Program>) {
         steps.program = Some((program, ROOM_TIMES * self.settings.transaction_bytes_max));
-        steps.has_programs = true;
+        steps.may_exceed_estimate = true;
     }
 
     /// Goes on with the program of the present step, which began in `database`, until it has appended its answer or
@@ -70,6 +70,10 @@ impl Coordinator {
                 ProgramStep::NeedsRoom(_) => return Err(Refusal::TooLarge),
                 ProgramStep::Done(response) => {
                     codec::append_response(&response, answer);
+                    let reply = codec::decode_response(answer).expect("it was just encoded");
+                    if program.is_aborted(&reply) {
+                        return Err(steps.abort(&reply));
+                    }
                     return Ok(Answered::Yes);
                 }
                 ProgramStep::Ask(Ask { key, .. }) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => {

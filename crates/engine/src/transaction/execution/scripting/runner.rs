@@ -18,6 +18,7 @@ use ringlane_scripts::{ScriptRun, ScriptStep, Scripts};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Categories;
 use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
 use ringlane_types::request::{Allowance, Request, Response};
 use ringlane_types::time::Instant;
@@ -33,6 +34,9 @@ const KEPT_BYTES: usize = 64 << 10;
 /// How often the limits of a script are looked at while its commands take the time.
 const WATCH_PERIOD: Duration = Duration::from_millis(10);
 const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
+const ABORTED: &str = "ERR the script was aborted";
+/// Redis allows some of these commands, so a script that fails at one is rolled back.
+const NOT_ALLOWED: &[u8] = b"-ERR This command is not allowed from script";
 
 /// An interpreter, and the command that its script waits for.
 pub(crate) struct Runner {
@@ -58,6 +62,11 @@ pub(crate) struct Runner {
     message_count: usize,
     /// The first command that its user had no right to, for the log of those.
     denied: Vec<u8>,
+    /// The reply to an admitted command has not been checked for a limit error yet.
+    is_reply_unchecked: bool,
+    /// The limit error of a command. It aborts the script even if the script catches it.
+    limit_error: Vec<u8>,
+    is_aborted: bool,
 }
 
 /// The PUBLISH commands of a script with one behind them that it was denied, and its answer.
@@ -87,6 +96,9 @@ impl Runner {
             messages: Vec::new(),
             message_count: 0,
             denied: Vec::new(),
+            is_reply_unchecked: false,
+            limit_error: Vec::new(),
+            is_aborted: false,
         }
     }
 
@@ -105,6 +117,7 @@ impl Runner {
     /// Begins a call, which comes with a `foreign` text and a seed if what it runs is another node's.
     pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<(&[u8], u64)>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
+        (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
         self.run.cores = call.cores;
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
@@ -115,6 +128,11 @@ impl Runner {
     /// Whether all that is left is to take its answer.
     pub(crate) fn is_done(&self) -> bool {
         self.run.is_done()
+    }
+
+    /// Whether the finished script has met a limit, so that its writes must be rolled back.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.is_aborted
     }
 
     /// Lets go of what the last script has needed. False if that is not done, so that it cannot be used again.
@@ -148,13 +166,25 @@ impl Runner {
             return self.next_nested(host, context);
         }
         if self.position == self.command.len() {
+            if mem::take(&mut self.is_reply_unchecked) && is_limit_error(&self.run.buffer) {
+                self.limit_error = self.run.buffer.clone();
+            }
             let (step, work) = (self.run.resume(), self.run.take_work());
+            // Most scripts end with the error. An interruption costs a new interpreter.
+            if !self.limit_error.is_empty() && step != ScriptStep::Done {
+                self.run.interrupt(ABORTED);
+                if step != ScriptStep::Pause {
+                    self.refuse(ABORTED);
+                }
+                return ProgramStep::Worked(u32::MAX);
+            }
             match step {
                 ScriptStep::Call => self.take_command(),
                 ScriptStep::Check => self.check(),
                 ScriptStep::Pause => return ProgramStep::Worked(u32::MAX),
                 ScriptStep::Done if work == 0 => {
-                    return self.finish(context.room_max.max(SHORT_BYTES));
+                    return self
+                        .finish(context.room_max.max(context.answer_bytes_max).max(SHORT_BYTES));
                 }
                 ScriptStep::Done => {}
             }
@@ -182,6 +212,7 @@ impl Runner {
             let writes = command.spec().command.categories.contain(Categories::WRITE);
             if writes || is_message { self.run.begin_write(command) } else { Ok(()) }
         });
+        self.is_reply_unchecked = admitted.is_ok();
         admitted.unwrap_or_else(|error| self.refuse(error));
     }
 
@@ -275,8 +306,12 @@ impl Runner {
         }
         let out = &mut self.run.buffer;
         match response {
-            Response::OverAllowance { .. } => DataWriter(&mut self.failure).error(TOO_LONG),
-            _ if out.len() > host.memory_bytes() => DataWriter(&mut self.failure).error(TOO_LONG),
+            _ if matches!(response, Response::OverAllowance { .. })
+                || out.len() > host.memory_bytes() =>
+            {
+                self.failure.clear();
+                DataWriter(&mut self.failure).error(TOO_LONG);
+            }
             _ if self.form.is_part() => self.parts.push_part(self.form, response, out),
             _ => encode(&Reply::plain(self.form), response, self.now, out),
         }
@@ -293,8 +328,17 @@ impl Runner {
     }
 
     fn finish(&mut self, answer_bytes_max: usize) -> ProgramStep<'_> {
-        if self.run.buffer.len() > answer_bytes_max {
-            self.refuse("OOM the script has run, but its answer is too long");
+        self.is_aborted = self.run.is_aborted()
+            || !self.limit_error.is_empty()
+            || self.run.buffer.starts_with(NOT_ALLOWED);
+        if !self.run.buffer.starts_with(self.limit_error.trim_ascii_end()) {
+            self.run.buffer = mem::take(&mut self.limit_error);
+        } else if self.run.buffer.len() > answer_bytes_max {
+            self.refuse("OOM the script's reply is too long: nothing was performed");
+            self.is_aborted = true;
+        }
+        if self.is_aborted {
+            return ProgramStep::Done(Response::Data(Data(&self.run.buffer)));
         }
         self.messages.extend(mem::take(&mut self.denied));
         if !self.messages.is_empty() {

@@ -102,4 +102,8 @@ impl Program for StepProgram {
     fn answered(&mut self, response: &Response<'_>) {
         self.lent.answered(response);
     }
+
+    fn is_aborted(&self, _: &Response<'_>) -> bool {
+        self.lent.is_aborted()
+    }
 }

@@ -1,0 +1,104 @@
+//! Rolls back a transaction that meets a [limit](ringlane_types::limit_errors) on a standalone node.
+//!
+//! Each write first saves its key in the undo log of its core. No core unlocks before the last
+//! command has executed, and each commits or rolls back just before it unlocks. A flush cannot be
+//! undone, so it commits the commands before it.
+
+use super::messages::encoded;
+use super::{Pause, Transaction, Verdict};
+use crate::Engine;
+use ringlane_shard::UndoLog;
+use ringlane_types::data::Data;
+use ringlane_types::limit_errors::{LONG_REPLY, allows_long_reply};
+use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::time::Instant;
+
+const LONG_REPLIES: &[u8] = b"-OOM the answers would be too long: nothing was performed\r\n";
+const UNDO_FULL: &[u8] =
+    b"-OOM the transaction or script changes too much for its undo log: nothing was performed\r\n";
+const AFTER_FLUSH: &[u8] =
+    b"-OOM the transaction exceeded a limit: the commands after its last flush were rolled back\r\n";
+
+impl Transaction {
+    /// Whether a limit aborts it. A single command on one key fails on its own.
+    pub(super) fn can_roll_back(&self) -> bool {
+        !self.is_lone && !self.is_inspection && (self.wait.is_none() || self.script.is_some())
+    }
+
+    /// Stops its execution. The client gets `reason` as its only reply.
+    pub(super) fn abort(&mut self, reason: &Response<'_>) {
+        assert_eq!(self.verdict, Verdict::Performed, "only a running transaction is aborted");
+        match reason {
+            _ if self.flushes() > 0 => self.fail(AFTER_FLUSH),
+            Response::OverAllowance { .. } => self.fail(LONG_REPLIES),
+            Response::Data(Data([b'-', error @ ..]))
+                if error.starts_with(LONG_REPLY.as_bytes()) =>
+            {
+                self.fail(LONG_REPLIES);
+            }
+            _ => (self.verdict, self.failure) = (Verdict::Failed, encoded(reason)),
+        }
+    }
+
+    /// Accounts for a reply. No more than `estimate_max` bytes were reserved for it.
+    pub(super) fn count_reply(&mut self, bytes: usize, estimate_max: usize) {
+        self.room = self.room.saturating_sub(bytes.min(estimate_max));
+        self.reply_room = self.reply_room.saturating_sub(bytes);
+    }
+}
+
+impl Engine {
+    /// Executes a request of a transaction so that it can be rolled back.
+    pub(super) fn perform_undoably(
+        &mut self,
+        undo: &mut UndoLog,
+        request: &Request<'_>,
+        now: Instant,
+        answer: impl FnOnce(&Response<'_>),
+    ) {
+        if request.operation.may_change() {
+            self.shard.save_for_undo(undo, request, now);
+        }
+        if let Operation::Call(call) = &request.operation
+            && call.allowance.is_limited()
+            && allows_long_reply(call.function)
+        {
+            self.shard.raise_reply_limit(call.allowance.0 as usize);
+        }
+        self.perform_alone(request, now, answer);
+        self.shard.raise_reply_limit(0);
+    }
+
+    /// Aborts a transaction whose last write has filled the undo log.
+    pub(super) fn check_undo_limit(&self, transaction: &mut Transaction) {
+        if self.shard.is_undo_full() && transaction.verdict == Verdict::Performed {
+            transaction.abort(&Response::Data(Data(UNDO_FULL)));
+        }
+    }
+
+    /// Commits or rolls back the part that is due.
+    pub(super) fn settle_part(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        // A short transaction has no locks, so it cannot pause.
+        let budget = if transaction.is_short() { &mut { u32::MAX } } else { budget };
+        let undo = &mut transaction.parts[transaction.due].undo;
+        let is_settled = match transaction.verdict {
+            Verdict::Failed => self.shard.roll_back(undo, budget, now),
+            _ => self.shard.commit(undo, budget),
+        };
+        if is_settled { Ok(()) } else { Err(Pause::Turn) }
+    }
+
+    /// Commits or rolls back a few writes at once.
+    pub(super) fn settle_now(&mut self, mut undo: UndoLog, has_failed: bool, now: Instant) {
+        let is_settled = match has_failed {
+            true => self.shard.roll_back(&mut undo, &mut { u32::MAX }, now),
+            false => self.shard.commit(&mut undo, &mut { u32::MAX }),
+        };
+        assert!(is_settled, "the budget has no limit");
+    }
+}

@@ -1,0 +1,191 @@
+use std::rc::Rc;
+
+use super::*;
+use crate::{CollectionState, Eviction, ShardConfig};
+use ringlane_types::call::Function::{self, *};
+use ringlane_types::call::{Arguments, Call};
+use ringlane_types::hash::HashSecret;
+use ringlane_types::request::{Delete, Get, Operation, Store, StoreMode};
+
+const NOW: Instant = Instant::from_millis(1_700_000_000_000);
+const KEYS: [&str; 6] = ["list0", "hash0", "text0", "list1", "hash1", "text1"];
+
+/// A shard with its write-ahead log and its snapshot.
+struct Node {
+    shard: Shard,
+    log: Vec<u8>,
+    snapshot: Vec<u8>,
+    random: u64,
+}
+
+fn shard() -> Shard {
+    let config =
+        ShardConfig { memory_bytes: 16 << 20, item_bytes_max: 1 << 20, eviction: Eviction::Lru };
+    Shard::new(&config, Rc::new(HashSecret::of_seed(7)), 0, 1)
+}
+
+/// The version, deadline and content of a key.
+fn state(shard: &Shard, key: &str) -> Option<(u64, Deadline, Vec<u8>)> {
+    let (_, head) = shard.find_any(key.as_bytes(), shard.hash_key(key.as_bytes()))?;
+    let mut content = Vec::new();
+    shard.show_records(&head, NOW, &mut Vec::new(), |it| content.extend_from_slice(it.content));
+    if shard.type_of(&head) == ValueType::Hash {
+        // The order of fields depends on the encoding.
+        let strings = Vec::from_iter(ringlane_snapshot::saved_elements(&content));
+        let mut fields = Vec::from_iter(strings.chunks(2).map(<[_]>::concat));
+        fields.sort();
+        content = fields.concat();
+    }
+    Some((head.version, shard.deadline_of(&head), content))
+}
+
+impl Node {
+    fn new(random: u64) -> Self {
+        let mut shard = shard();
+        shard.begin_journal(false);
+        Self { shard, log: Vec::new(), snapshot: Vec::new(), random }
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(99);
+        (self.random >> 33) as usize % bound
+    }
+
+    fn write(&mut self, undo: &mut UndoLog, key: &str, operation: Operation<'_>) {
+        let request =
+            Request { key: key.as_bytes(), hash: self.shard.hash_key(key.as_bytes()), operation };
+        self.shard.save_for_undo(undo, &request, NOW);
+        self.shard.execute(&request, NOW);
+    }
+
+    fn call(&mut self, undo: &mut UndoLog, key: &str, function: Function, words: &[&str]) {
+        let mut list = Vec::new();
+        words.iter().for_each(|word| Arguments::push(&mut list, word.as_bytes()));
+        self.write(undo, key, Operation::Call(Call::new(function, Arguments(&list))));
+    }
+
+    fn write_randomly(&mut self, undo: &mut UndoLog, key: &str) {
+        let number = self.below(20).to_string();
+        let value = number.repeat([1, 20, 600, 9000][self.below(4)]);
+        let (set, deadline) =
+            (Store::set(value.as_bytes()), Deadline::from_millis(1_700_086_400_000));
+        match (self.below(16), &key[..4]) {
+            (0, _) => self.write(undo, key, Operation::Delete(Delete::default())),
+            (1, _) => self.write(
+                undo,
+                key,
+                Operation::Get(Get { touch: Some(deadline), ..Get::default() }),
+            ),
+            (2, _) => self.call(undo, key, Persist, &[]),
+            (3..7, "list") => self.call(undo, key, LPop, &["3"]),
+            (_, "list") => self.call(undo, key, RPush, &[&*value; 4]),
+            (3..7, "hash") => self.call(undo, key, HDel, &[&number]),
+            (_, "hash") => self.call(undo, key, HSet, &[&number, &value]),
+            (3, _) => self.call(undo, key, GetDel, &[]),
+            (4..7, _) => self.write(undo, key, Operation::Store(set)),
+            (7..9, _) => {
+                self.write(undo, key, Operation::Store(Store { mode: StoreMode::Append, ..set }))
+            }
+            _ => self.call(undo, key, SetRange, &[&number, &number]),
+        }
+    }
+
+    fn commit(&mut self, undo: &mut UndoLog) {
+        while !self.shard.commit(undo, &mut 2) {}
+    }
+
+    fn roll_back(&mut self, undo: &mut UndoLog) {
+        while !self.shard.roll_back(undo, &mut 1, NOW) {}
+    }
+
+    fn begin_snapshot(&mut self) {
+        self.end_turn();
+        self.log.clear();
+        self.shard.begin_save();
+    }
+
+    /// Returns whether the snapshot has more to write.
+    fn end_turn(&mut self) -> bool {
+        self.shard.take_journal_records(|records, _| self.log.extend_from_slice(records));
+        self.shard.saving.is_some() && {
+            self.shard.save_removals(&mut self.snapshot, NOW).unwrap();
+            self.shard.save_slice(&mut self.snapshot, NOW, |_| CollectionState::Whole)
+        }
+    }
+
+    fn assert_recoverable(&mut self) {
+        while self.end_turn() {}
+        self.shard.check_invariants();
+        assert_eq!(self.shard.undo.bytes + self.shard.undo.withheld.bytes(), 0);
+        assert_eq!(self.shard.collections.block_undo.bytes(), 0);
+        let mut recovered = shard();
+        recovered.load_records(&self.snapshot, NOW, drop);
+        assert_eq!(recovered.replay_changes(&self.log, NOW), 0);
+        for key in KEYS {
+            assert!(state(&recovered, key) == state(&self.shard, key), "{key}");
+        }
+    }
+}
+
+#[test]
+fn interleaved_transactions_roll_back_exactly_and_are_recovered_from_snapshot_and_log() {
+    for seed in 0..40 {
+        let mut node = Node::new(seed);
+        for round in 0..16 {
+            if round == 12 {
+                node.begin_snapshot();
+            }
+            let before = KEYS.map(|key| state(&node.shard, key));
+            let mut logs = [UndoLog::default(), UndoLog::default()];
+            for _ in 0..node.below(30) {
+                let key = node.below(KEYS.len());
+                node.write_randomly(&mut logs[key / 3], KEYS[key]);
+                if node.below(4) == 0 {
+                    node.end_turn();
+                }
+            }
+            let failing = node.below(2);
+            node.commit(&mut logs[1 - failing]);
+            node.end_turn();
+            node.roll_back(&mut logs[failing]);
+            for key in 3 * failing..3 * failing + 3 {
+                assert!(state(&node.shard, KEYS[key]) == before[key], "{seed}: {}", KEYS[key]);
+            }
+        }
+        node.assert_recoverable();
+    }
+}
+
+#[test]
+fn rollbacks_of_a_large_list_log_nothing_and_do_not_drop_it_from_a_snapshot() {
+    let (mut node, undo) = (Node::new(0), &mut UndoLog::default());
+    node.call(undo, "list0", RPush, &[&*"x".repeat(500); 1000]);
+    node.commit(undo);
+    node.begin_snapshot();
+    for _ in 0..100 {
+        node.call(undo, "list0", RPop, &["9"]);
+        node.write(undo, "list0", Operation::Store(Store::set(b"a string")));
+        node.end_turn();
+        node.write(undo, "list0", Operation::Delete(Delete::default()));
+        node.end_turn();
+        node.roll_back(undo);
+        node.end_turn();
+    }
+    assert!(node.log.is_empty());
+    node.assert_recoverable();
+}
+
+#[test]
+fn undo_data_has_a_limit_and_a_stopped_shard_rolls_it_back() {
+    let (mut node, undo) = (Node::new(0), &mut UndoLog::default());
+    node.call(undo, "list0", RPush, &["uncommitted"]);
+    let fills = |number: u32| {
+        let key = number.to_string() + &"k".repeat(60_000);
+        node.write(undo, &key, Operation::Delete(Delete::default()));
+        node.shard.is_undo_full()
+    };
+    assert!(matches!((0..1200).position(fills), Some(1000..)));
+    node.shard.roll_back_all(NOW);
+    assert_eq!(state(&node.shard, "list0"), None);
+    node.assert_recoverable();
+}

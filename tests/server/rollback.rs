@@ -1,0 +1,216 @@
+//! A transaction or script that meets a limit leaves nothing behind, on any core or on disk.
+
+use ringlane_harness::{Client, Server, scratch_dir};
+
+use crate::scripting::{ask, start};
+
+/// Enough hash tags to have keys on both cores, in either order.
+const TAGS: [&str; 6] = ["{a}", "{b}", "{c}", "{d}", "{e}", "{f}"];
+const RESERVE: &str = "local job = redis.call('LPOP', KEYS[1])
+    redis.call('ZADD', KEYS[2], 1, job) return job";
+
+fn run(client: &mut Client, command: &str) -> String {
+    ask(client, &Vec::from_iter(command.split(' ')))
+}
+
+/// Executes commands, separated by semicolons, as a transaction.
+fn exec(client: &mut Client, commands: &str) -> String {
+    assert_eq!(run(client, "MULTI"), "+OK");
+    commands.split("; ").for_each(|command| assert_eq!(run(client, command), "+QUEUED"));
+    run(client, "EXEC")
+}
+
+fn count(client: &mut Client, command: &str) -> usize {
+    run(client, command)[1..].parse().expect("an integer")
+}
+
+/// Distinct elements of 1,000 bytes.
+fn elements(numbers: std::ops::Range<usize>) -> String {
+    Vec::from_iter(numbers.map(|number| format!("{number:05}").repeat(200))).join(" ")
+}
+
+fn push(client: &mut Client, key: &str, length: usize) {
+    for first in (0..length).step_by(100) {
+        count(client, &format!("RPUSH {key} {}", elements(first..first + 100)));
+    }
+}
+
+/// Pushes to a list until its shard is full, and returns its length.
+fn fill(client: &mut Client, key: &str) -> usize {
+    let mut length = 0;
+    for batch in [100, 1] {
+        while run(client, &format!("RPUSH {key} {}", elements(length..length + batch)))
+            .starts_with(':')
+        {
+            length += batch;
+            assert!(length < 50_000, "memory is limited");
+        }
+    }
+    length
+}
+
+#[test]
+fn a_long_list_is_returned_before_it_is_deleted() {
+    let server = start(&[]);
+    let (client, list) = (&mut server.connect(), elements(0..2000));
+    let script = "EVAL return{redis.call('LRANGE',KEYS[1],0,-1),redis.call('DEL',KEYS[1])} 1 l";
+    for commands in ["LRANGE l 0 -1; DEL l", "LPOP l 2000; INCR n", script] {
+        push(client, "l", 2000);
+        let reply = exec(client, commands);
+        assert!(reply == format!("{list} :1"), "{commands}: {reply:.100}");
+    }
+    push(client, "l", 2000);
+    assert!(run(client, script) == format!("{list} :1"));
+}
+
+#[test]
+fn replies_beyond_the_connection_memory_execute_nothing() {
+    let server = start(&["--connection-memory", "16m", "-m", "64"]);
+    let client = &mut server.connect();
+    push(client, "l", 9000);
+    let script = "EVAL return{redis.call('LRANGE',KEYS[1],0,-1),redis.call('DEL',KEYS[1])} 1 l";
+    for reply in [exec(client, "INCR n; LRANGE l 0 -1; DEL l"), run(client, script)] {
+        assert!(reply.starts_with("-OOM") && reply.ends_with("performed"), "{reply:.100}");
+    }
+    assert_eq!(exec(client, "LLEN l; EXISTS n"), ":9000 :0");
+    assert!(exec(client, "LRANGE l 0 7999; DEL l") == elements(0..8000) + " :1");
+}
+
+#[test]
+fn a_full_node_loses_no_job() {
+    let server = start(&["-m", "8", "--eviction", "none"]);
+    let client = &mut server.connect();
+    assert_eq!(exec(client, "SADD {q}set a b; SET {q}old kept"), ":2 +OK");
+    let jobs = fill(client, "{q}jobs");
+    let mut reserved = 0;
+    for _ in 0..50 {
+        let reply = ask(client, &["EVAL", RESERVE, "2", "{q}jobs", "{q}reserved"]);
+        reserved += usize::from(!reply.starts_with("-OOM"));
+        run(client, "LMOVE {q}jobs {q}moved LEFT RIGHT");
+        exec(client, &format!("LPOP {{q}}jobs; RPUSH {{q}}moved {}", elements(0..1)));
+    }
+    assert_eq!(count(client, "ZCARD {q}reserved"), reserved);
+    let left = count(client, "LLEN {q}jobs");
+    assert_eq!(left + reserved + count(client, "LLEN {q}moved"), jobs);
+    run(client, "SMOVE {q}set {q}other a");
+    assert_eq!(count(client, "SCARD {q}set") + count(client, "SCARD {q}other"), 2);
+    for command in
+        ["COPY {q}jobs {q}old REPLACE", "SORT {q}jobs ALPHA STORE {q}old", "RENAME {q}jobs {q}old"]
+    {
+        assert!(run(client, command).starts_with("-OOM"), "{command}");
+        assert_eq!(exec(client, "GET {q}old; LLEN {q}jobs"), format!("kept :{left}"), "{command}");
+    }
+    for tag in TAGS {
+        let reply = run(client, &format!("MSETNX {tag} 1 {{q}}long {}", "x".repeat(900_000)));
+        assert!(reply.starts_with("-OOM"), "{reply}");
+        assert_eq!(count(client, &format!("EXISTS {tag}")), 0);
+    }
+}
+
+fn contents(client: &mut Client) -> Vec<String> {
+    let reads = "LRANGE #list 0 -1; TTL #list; HGETALL #hash; MGET #text #new";
+    Vec::from_iter(TAGS.map(|tag| exec(client, &reads.replace('#', tag))))
+}
+
+#[test]
+fn a_limit_on_any_core_rolls_back_all_cores_and_the_log() {
+    let directory = scratch_dir("rollback-log");
+    let flags = ["--log-dir", directory.to_str().expect("UTF-8"), "--fsync", "always"];
+    let server = start(&flags);
+    let client = &mut server.connect();
+    for tag in TAGS {
+        push(client, &format!("{tag}list"), 100);
+        exec(client, &"HSET #hash a 1; SET #text 1".replace('#', tag));
+    }
+    let before = contents(client);
+    let writes = "LPOP #list 7; EXPIRE #list 99; HSET #hash a 2; INCR #text; SET #new 1";
+    let writes = TAGS.map(|tag| writes.replace('#', tag)).join("; ");
+    for tag in TAGS {
+        for failing in [
+            "SETRANGE #text 2000000 x",
+            "SETRANGE #text 1040000 x; APPEND #text %",
+            "RENAME #list other; SETBIT #text 99999999 1",
+            "EVAL redis.call('DEL',KEYS[1])redis.pcall('SETBIT',KEYS[1],99999999,1) 1 #list",
+        ] {
+            let failing = failing.replace('#', tag).replace('%', &"x".repeat(9000));
+            let reply = exec(client, &format!("{writes}; {failing}"));
+            assert!(reply.starts_with("-ERR string exceeds"), "{failing:.50}: {reply:.100}");
+        }
+        assert!(contents(client) == before, "{tag}");
+    }
+    // Recovery repeats this pop, whose reply is too long for a command outside a transaction.
+    push(client, "{a}list", 2000);
+    assert!(exec(client, &format!("LPOP {{a}}list 2000; {writes}")).ends_with("+OK"));
+    TAGS.iter().for_each(|tag| assert_eq!(count(client, &format!("PERSIST {tag}list")), 1));
+    let after = contents(client);
+    server.signal("KILL");
+    server.ended();
+    assert!(contents(&mut start(&flags).connect()) == after);
+}
+
+#[test]
+fn a_script_cannot_catch_a_limit() {
+    let server = start(&[]);
+    let mut subscriber = server.connect();
+    run(&mut subscriber, "SUBSCRIBE news");
+    let client = &mut server.connect();
+    for (rest, error) in [
+        ("redis.pcall('SET', KEYS[1], ('x'):rep(2e6))", "-ERR string exceeds"),
+        ("redis.pcall('MSET', KEYS[1], ('x'):rep(2e6), KEYS[1], 1)", "-ERR string exceeds"),
+        ("for i = 1, 64 do redis.pcall('SET', i, 1) end", "-ERR the key was not named"),
+        ("for i = 1, 64 do redis.pcall('MGET', KEYS[1], i) end", "-ERR the key was not named"),
+        ("for i = 1, 300 do redis.pcall('PUBLISH', 'news', i) end", "-OOM a script publishes"),
+        ("redis.pcall('GET', '') while true do end", "-ERR a key has"),
+        ("redis.call('KEYS', '*')", "-ERR This command is not allowed"),
+    ] {
+        for tag in TAGS {
+            let script = format!("redis.call('INCR', KEYS[1]) {rest}");
+            let reply = ask(client, &["EVAL", &script, "1", tag]);
+            assert!(reply.starts_with(error), "{rest}: {reply}");
+        }
+        assert_eq!(count(client, "DBSIZE"), 0, "{rest}");
+    }
+    assert_eq!(run(&mut subscriber, "PING"), "pong ");
+}
+
+#[test]
+fn ordinary_errors_roll_nothing_back() {
+    let server = start(&[]);
+    let client = &mut server.connect();
+    let reply = exec(client, "INCR n; LPOP n; INCR n");
+    assert!(reply.starts_with(":1 -WRONGTYPE") && reply.ends_with(":2"), "{reply}");
+    for rest in ["redis.call('LPOP', KEYS[1])", "error('no')", "return {err = 'OOM of my own'}"] {
+        let script = format!("redis.call('INCR', KEYS[1]) {rest}");
+        assert!(ask(client, &["EVAL", &script, "1", "n"]).starts_with('-'));
+    }
+    assert_eq!(run(client, "GET n"), "5");
+}
+
+#[test]
+fn a_flush_commits_the_commands_before_it() {
+    let server = start(&[]);
+    let client = &mut server.connect();
+    let reply =
+        exec(client, "SET a 1; SWAPDB 0 1; FLUSHDB; SET b 1; SWAPDB 1 2; SETBIT c 99999999 1");
+    assert!(reply.contains("after its last flush"), "{reply}");
+    assert_eq!(exec(client, "DBSIZE; SELECT 1; GET a"), ":0 +OK 1");
+}
+
+#[test]
+fn a_snapshot_holds_no_write_that_is_rolled_back() {
+    let directory = scratch_dir("rollback-snapshot");
+    let flags = ["--snapshot-dir", directory.to_str().expect("UTF-8"), "--script-time-limit", "1s"];
+    let server = start(&flags);
+    let [mut client, mut other] = [(); 2].map(|()| server.connect());
+    push(&mut client, "l", 100);
+    let script = "redis.call('DEL', KEYS[1]) while true do end";
+    std::thread::scope(|scope| {
+        let running = scope.spawn(|| ask(&mut client, &["EVAL", script, "1", "l"]));
+        let is_deleted = |server: &Server| server.stat("curr_items") == 0 || running.is_finished();
+        server.wait_for("the deletion", is_deleted);
+        assert_eq!(run(&mut other, "SAVE"), "+OK");
+    });
+    server.signal("KILL");
+    server.ended();
+    assert_eq!(count(&mut start(&flags).connect(), "LLEN l"), 100);
+}
