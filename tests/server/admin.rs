@@ -140,6 +140,8 @@ fn a_dump_of_a_class_ends_with_the_last_whole_line_of_two_mebibytes() {
     let line_bytes = "ITEM  [1 b; 0 s]\r\n".len() + 200;
     assert!(lines.iter().all(|line| line.len() + 2 == line_bytes));
     assert_eq!(lines.len(), ((2 << 20) - "END\r\n".len()) / line_bytes);
+    client.send(format!("stats cachedump {class} 3\r\n").as_bytes());
+    assert_eq!(std::iter::repeat_with(|| client.line()).take_while(|it| it != "END").count(), 3);
 }
 
 #[test]

@@ -216,11 +216,10 @@ impl Blocks {
         Some(self.remove(place))
     }
 
-    /// Notes that the memory of a block has moved. False if it has no such block.
-    pub(crate) fn relocate(&mut self, from: BlockId, to: BlockId) -> bool {
-        self.groups.iter_mut().any(|Group { blocks, .. }| {
-            let found = blocks.iter().position(|block| block.id == from);
-            found.map(|at| blocks.to_mut()[at].id = to).is_some()
+    /// All blocks with their places.
+    pub(crate) fn places(&self) -> impl Iterator<Item = (Place, &Block)> {
+        self.groups.iter().enumerate().flat_map(|(group, Group { blocks, .. })| {
+            blocks.iter().enumerate().map(move |(at, block)| (Place { group, at }, block))
         })
     }
 

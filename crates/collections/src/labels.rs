@@ -91,11 +91,4 @@ impl Collection {
         (collection.count() > 0 && indexed.contains(&collection.scores.count()))
             .then_some(collection)
     }
-
-    /// The block whose label names `block` as the one before it.
-    pub fn block_behind(&self, block: BlockId) -> Option<BlockId> {
-        let linked =
-            [&self.elements, &self.scores].into_iter().find(|it| !it.layout().is_hashed())?;
-        linked.blocks().iter().map(|it| it.id).skip_while(|id| *id != block).nth(1)
-    }
 }

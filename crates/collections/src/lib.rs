@@ -31,6 +31,7 @@ mod memory;
 mod options;
 mod progress;
 mod ranges;
+mod relocation;
 mod run;
 mod sampling;
 mod scores;
@@ -57,6 +58,7 @@ pub use memory::{BlockId, BlockLabel, Memory};
 pub use options::positions;
 use progress::PAUSED;
 pub use progress::{Pace, SliceProgress};
+pub use relocation::LocatedBlock;
 use run::Run;
 pub use run::fault_of_count;
 pub use scores::{read as read_score, written as written_score};
@@ -179,13 +181,6 @@ impl Collection {
     /// Number of its blocks.
     pub fn block_count(&self) -> usize {
         self.elements.blocks().len() + self.scores.blocks().len()
-    }
-
-    /// Notes that a block has moved, which it must have.
-    pub fn relocate(&mut self, from: BlockId, to: BlockId) {
-        let is_known = self.elements.blocks_mut().relocate(from, to)
-            || self.scores.blocks_mut().relocate(from, to);
-        assert!(is_known, "a block belongs to its collection");
     }
 
     /// Takes a block away from a collection that is given up.

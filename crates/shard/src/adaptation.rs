@@ -67,10 +67,15 @@ impl Shard {
             self.size_reserve();
         }
         if pages < before.into() {
-            let pass = Pass { tried: u32::MAX, begins: Instant::default() };
-            self.adaptation.get_or_insert_default().vacating = Some(pass);
+            self.begin_vacating();
         }
         true
+    }
+
+    /// Has the background empty the pages beyond the limit.
+    pub(super) fn begin_vacating(&mut self) {
+        let pass = Pass { tried: u32::MAX, begins: Instant::default() };
+        self.adaptation.get_or_insert_default().vacating = Some(pass);
     }
 
     /// Whether pages beyond a lowered memory limit may still be in use.
@@ -107,6 +112,7 @@ impl Shard {
     /// Changes the eviction policy. A new one knows when items were last used, but not how often.
     pub fn set_eviction(&mut self, eviction: Eviction, lfu: LfuConfig) {
         if std::mem::replace(&mut self.eviction, eviction) != eviction {
+            self.evicts_any_key = eviction.evicts_any_key();
             let seed = self.hash_secret.seed(self.next_cas);
             self.policy = Policy::new(eviction, self.slab.classes.len(), seed);
             self.frequency_mask = self.policy.frequency_mask();
@@ -127,10 +133,10 @@ impl Shard {
     }
 
     pub(super) fn size_reserve(&mut self) {
-        let evicts = self.policy.evicts();
-        let keeps_reserve = evicts && self.slab.pages_most() >= RESERVE_FROM_PAGES;
-        self.reserve_pages = if keeps_reserve { 1 + self.slab.pages_max() / 512 } else { 0 };
-        self.slab.set_spare(self.reserve_pages + u32::from(evicts));
+        let keeps_reserve = self.slab.pages_most() >= RESERVE_FROM_PAGES;
+        let reserve = if keeps_reserve { 1 + self.slab.pages_max() / 512 } else { 0 };
+        self.reserve_pages = reserve + self.size_headroom();
+        self.slab.set_spare(if self.evicts_any_key { reserve + 1 } else { 0 });
     }
 
     /// Makes way for the key of `hash` in a shard that has as many items as it may. False if none is evictable.
@@ -157,9 +163,13 @@ impl Shard {
     }
 
     fn evict_any(&mut self, random: u32, now: Instant) -> bool {
+        if !self.evicts_any_key {
+            return self.evict_sampled(now);
+        }
         // All items of one class may be in use.
-        let classes = self.any_class(random).into_iter().chain(0..self.slab.classes.len() as u8);
-        self.policy.evicts() && { classes }.any(|class| self.evict_from(class, now))
+        let mut classes =
+            self.any_class(random).into_iter().chain(0..self.slab.classes.len() as u8);
+        classes.any(|class| self.evict_from(class, now))
     }
 
     /// Does some of what is left to do. Returns whether more could be done now.
@@ -169,11 +179,12 @@ impl Shard {
         let steps = budget.saturating_mul(STEPS_PER_ITEM);
         left.adopting = left.adopting.and_then(|from| self.adopt(from, steps));
         let mut more = left.adopting.is_some();
-        if left.vacating.is_some() {
+        if left.vacating.is_some() && !self.may_overdraw() {
             more |= self.changing(|shard| shard.shrink_index(steps))
                 || self.vacate(&mut left.vacating, now);
         }
-        let has_excess = self.policy.evicts() && self.index.len() > self.items_max;
+        let evicts = self.evicts_any_key || self.has_volatile_victims();
+        let has_excess = evicts && self.index.len() > self.items_max;
         more |= has_excess && self.changing(|shard| shard.evict_excess(now, budget));
         if more || has_excess || left.vacating.is_some() {
             self.adaptation = Some(left);
@@ -207,7 +218,7 @@ impl Shard {
         if self.drain.is_some() {
             return true;
         }
-        if let Some(class) = self.any_class(self.work) {
+        if let Some(class) = self.any_class(self.work).filter(|_| self.evicts_any_key) {
             let owner = &self.slab.classes[class as usize];
             let others =
                 owner.pages.len().saturating_sub(1) as u64 * u64::from(owner.chunks_per_page);
@@ -222,20 +233,12 @@ impl Shard {
     }
 
     /// Lets the index follow the items that are left, and the limit. Returns whether it has done anything.
-    fn shrink_index(&mut self, steps: u32) -> bool {
-        if let Some(page) = self.index.next_idle_page() {
-            self.slab.give_back_index_page(page);
+    pub(super) fn shrink_index(&mut self, steps: u32) -> bool {
+        if self.merge_buckets(steps) {
             return true;
         }
         if self.index.is_retiring() {
             return self.index.clear_retired(self.slab.memory_mut(), steps) || self.add_overflow();
-        }
-        let may_merge = self.saving.is_none();
-        let merges =
-            |_: &u32| !self.tombstones_need_buckets() && self.index.merge(self.slab.memory_mut());
-        // A snapshot counts on buckets that are only ever divided.
-        if may_merge && (0..steps).take_while(merges).count() > 0 {
-            return true;
         }
         let (limit, has_page) = (self.allowed_bytes(), self.slab.pages_free() > 0);
         if self.index.has_overflow_from(limit) && (has_page || self.index.overflow_used() == 0) {
@@ -257,7 +260,20 @@ impl Shard {
         false
     }
 
-    fn add_overflow(&mut self) -> bool {
+    /// Frees an idle page of the index, or merges up to `steps` buckets. False if it does neither.
+    pub(super) fn merge_buckets(&mut self, steps: u32) -> bool {
+        if let Some(page) = self.index.next_idle_page() {
+            self.slab.give_back_index_page(page);
+            return true;
+        }
+        // A snapshot counts on buckets that are only ever divided.
+        let may_merge = self.saving.is_none();
+        let merges =
+            |_: &u32| !self.tombstones_need_buckets() && self.index.merge(self.slab.memory_mut());
+        may_merge && (0..steps).take_while(merges).count() > 0
+    }
+
+    pub(super) fn add_overflow(&mut self) -> bool {
         let Some(page) = self.slab.assign_to_index() else { return false };
         self.index.add_overflow_page(self.slab.memory_mut(), page);
         true

@@ -4,6 +4,7 @@
 //! reserve; a victim of its own class; the reserve; and if the class has no page, a larger chunk of
 //! a class that has one, or the cheapest page of another class, emptied at once. Only the last step
 //! is not small, and the reserve (refilled in the background by `pages`) keeps it rare.
+//! Policies that must keep some keys use `compaction` instead.
 
 use super::eviction::{ChunkState, EvictionView, frequency};
 use super::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
@@ -11,7 +12,7 @@ use super::removal::RemovalReason;
 use super::slab::CLASS_INDEX;
 use super::{Chain, PIECE_HEADER_BYTES, Shard, piece_at};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{ItemRef, Span};
+use ringlane_types::request::{ItemRef, Request, Span};
 use ringlane_types::time::Instant;
 
 /// Number of larger classes tried if an item's own has no page.
@@ -139,8 +140,7 @@ impl Shard {
     pub(super) fn fill_up(&mut self, spans: &mut Vec<Span>, bytes: usize, now: Instant) -> bool {
         let mut left = bytes;
         while left > 0 {
-            let wanted = (left + PIECE_HEADER_BYTES).min(self.slab.chunk_bytes_max());
-            let class = self.slab.class_for(wanted);
+            let class = self.piece_class(left);
             let Some(piece) = self.allocate_chunk(class, now) else { return false };
             item::write_piece(self.slab.memory_mut(), piece, ItemRef(0));
             self.slab.hold(piece);
@@ -185,6 +185,9 @@ impl Shard {
 
     #[inline(never)]
     fn allocate_slow(&mut self, class: u8, now: Instant) -> Option<ItemRef> {
+        if !self.evicts_any_key {
+            return self.allocate_compacting(class, now);
+        }
         loop {
             if self.slab.pages_free() > self.reserve_pages {
                 self.slab.assign(class);
@@ -223,6 +226,7 @@ impl Shard {
 
     /// Evicts one item of `class`. False if none is evictable.
     pub(super) fn evict_from(&mut self, class: u8, now: Instant) -> bool {
+        debug_assert!(self.evicts_any_key);
         let victim = self.policy.victim(&view!(self, now), class);
         self.write_frequencies();
         match victim {
@@ -245,6 +249,7 @@ impl Shard {
             RemovalReason::Evicted
         };
         if reason == RemovalReason::Evicted {
+            debug_assert!(self.may_evict(head));
             let used = self.used_at(head);
             let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
             class.evicted += 1;
@@ -296,6 +301,13 @@ impl Shard {
             || self.find_index_room(hash, now)
     }
 
+    /// Whether a write can do with the index entry that its key already has. That lets clients
+    /// remove elements while the index cannot grow.
+    #[cold]
+    pub(super) fn reuses_entry(&self, request: &Request<'_>) -> bool {
+        !self.index.is_retiring() && self.find_any(request.key, request.hash).is_some()
+    }
+
     #[inline(never)]
     fn find_index_room(&mut self, hash: KeyHash, now: Instant) -> bool {
         if self.index.len() >= self.items_max && !self.make_item_room(hash, now) {
@@ -305,7 +317,11 @@ impl Shard {
             match self.slab.assign_to_index() {
                 Some(page) => self.index.add_overflow_page(self.slab.memory_mut(), page),
                 None if self.index.has_hole(self.slab.memory(), hash) => return true,
-                None if self.take_page(now) => {}
+                None if self.evicts_any_key && self.take_page(now) => {}
+                None if !self.evicts_any_key && self.make_page_room(now) => {
+                    // A granted page must be taken, even if evictions have freed a bucket.
+                    self.add_overflow();
+                }
                 None => return false,
             }
         }
@@ -317,12 +333,12 @@ impl Shard {
     /// is evictable.
     #[cold]
     fn evict_from_chain(&mut self, hash: KeyHash, now: Instant) -> bool {
-        let (view, evicts) = (self.view(now), self.policy.evicts());
+        let view = self.view(now);
         let mut victim: Option<(u32, Head)> = None;
         self.index.visit_chain(view.slab.memory(), hash, |item| {
             let (age, head) = match view.classify(Head::read(view.slab.memory(), item)) {
                 ChunkState::Dead(head) => (u32::MAX, head),
-                ChunkState::Live(head) if evicts => (view.age(&head), head),
+                ChunkState::Live(head) if self.may_evict(&head) => (view.age(&head), head),
                 ChunkState::Live(_) | ChunkState::Unevictable => return,
             };
             if victim.is_none_or(|(oldest, _)| age > oldest) {
@@ -360,7 +376,9 @@ impl Shard {
     pub(super) fn widen_index(&mut self, hash: KeyHash) {
         for _ in self.index.bucket_count() as usize..self.slab.limit_bytes() / BYTES_PER_WIDE_BUCKET
         {
-            if !self.index.is_chain_full(self.slab.memory(), hash) || !self.add_bucket() {
+            if !self.index.is_chain_full(self.slab.memory(), hash)
+                || !(self.add_bucket() || self.overdraw() && self.add_bucket())
+            {
                 return;
             }
         }
@@ -390,9 +408,6 @@ impl Shard {
 
     /// Frees a page at once by removing all its items. False if no page can be freed.
     pub(super) fn take_page(&mut self, now: Instant) -> bool {
-        if !self.policy.evicts() {
-            return false;
-        }
         self.free_removed(&mut { u32::MAX });
         // A page being drained is closest to being free.
         if let Some(drain) = self.drain.take()

@@ -159,7 +159,7 @@ impl Shard {
         }
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
-        if !reads && !self.make_index_room(request.hash, now) {
+        if !reads && !self.make_index_room(request.hash, now) && !self.reuses_entry(request) {
             return Response::OutOfMemory;
         }
         let (call, time) = &timed_call(call, now);
@@ -479,7 +479,7 @@ impl Shard {
             Stored::Large(chain, bytes) => (bytes.min(u32::MAX as usize), chain),
         };
         let chained = chain != NO_CHAIN;
-        let needs_ttl = chained || expires || !self.policy.evicts();
+        let needs_ttl = chained || expires || !self.evicts_any_key;
         let extensions = item::EXTENDED | if needs_ttl { HAS_TTL } else { 0 };
         let shape = Shape { key_bytes: request.key.len(), value_bytes, extensions, chained };
         if let Some(old) = &old {
@@ -569,9 +569,8 @@ impl Shard {
 
     /// Whether an item has so many blocks that it stays where it is.
     pub(super) fn has_many_blocks(&self, head: &Head) -> bool {
-        let chain = head.chain(self.slab.memory());
-        let collection = chain.and_then(|chain| self.chains[chain as usize].collection.as_ref());
-        collection.is_some_and(|collection| collection.block_count() > MOVED_BLOCKS_MAX)
+        self.large_collection(head)
+            .is_some_and(|collection| collection.block_count() > MOVED_BLOCKS_MAX)
     }
 
     /// Whether removed collections have blocks left.

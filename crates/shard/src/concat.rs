@@ -42,6 +42,7 @@ impl Shard {
             self.shape(request.key.len(), old.marks & EXTENDED, value_bytes, flags, deadline);
         if let Content::Staged(staged) = content
             && self.staged_shape(&staged).0.chained
+            && shape.chained
             && let Some(item) = self.join_to_short(request, old, staged, (&shape, &put, front), now)
         {
             self.link(request, item, &shape, deadline);
@@ -61,7 +62,7 @@ impl Shard {
             let entry = self.find_again(request.hash, old.item);
             self.remove_found(request, entry, old);
             item
-        } else if self.policy.evicts() {
+        } else if self.evicts_any_key {
             // Not all parts fit into memory at once: copy them outside.
             let kept = self.value_of(old).to_vec();
             let entry = self.find_again(request.hash, old.item);

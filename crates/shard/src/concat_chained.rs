@@ -13,6 +13,9 @@ use crate::store::Content;
 use ringlane_types::request::{ItemRef, Span, Staged};
 use ringlane_types::time::Instant;
 
+/// A shorter chain gets a further piece instead of a merged one that rounds badly (see `shaping`).
+const TIGHT_PIECES: usize = 32;
+
 impl Shard {
     /// Joins `content` to the chained value of `old`, at the front or the end. False if that is
     /// impossible without copying; then nothing has changed.
@@ -91,13 +94,18 @@ impl Shard {
         let spans = &self.chains[chain as usize].spans;
         let edge = *if front { spans.first() } else { spans.last() }.expect("a chain has pieces");
         let both = edge.bytes as usize + content.len();
-        let instead_of_edge = both <= self.piece_bytes_max();
+        let fits_edge = both + PIECE_HEADER_BYTES <= self.slab.chunk_bytes_of(piece_at(&edge));
+        let instead_of_edge = fits_edge
+            || both <= self.piece_bytes_max()
+                && (spans.len() >= TIGHT_PIECES || !self.rounds_badly(both + PIECE_HEADER_BYTES));
         let pieces = if !instead_of_edge {
             self.allocate_pieces(content.len(), now)?
-        } else if both + PIECE_HEADER_BYTES <= self.slab.chunk_bytes_of(piece_at(&edge)) {
+        } else if fits_edge {
             vec![Span { bytes: both as u32, ..edge }]
         } else {
-            self.allocate_pieces(both, now)?
+            let piece = self.allocate_chunk(self.slab.class_for(both + PIECE_HEADER_BYTES), now)?;
+            let offset = (item::offset(piece) + PIECE_HEADER_BYTES) as u64;
+            vec![Span { offset, bytes: both as u32 }]
         };
         if instead_of_edge {
             let (at, start) = (pieces[0].offset as usize, edge.offset as usize);

@@ -14,17 +14,23 @@ pub enum Eviction {
     Fifo,
     /// Any.
     Random,
-    /// The one with the nearest deadline; those without one last.
+    /// The one with the nearest deadline. Keys without a TTL are never evicted.
     Ttl,
     /// The least frequently used, with old uses counting less.
     Lfu,
     /// One not requested again soon after it was stored, else one not used recently (S3-FIFO).
     S3Fifo,
+    /// The least recently used key with a TTL.
+    VolatileLru,
+    /// The least frequently used key with a TTL.
+    VolatileLfu,
+    /// Any key with a TTL.
+    VolatileRandom,
 }
 
 impl Eviction {
     /// Every policy that exists, with its name.
-    pub const NAMES: [(&str, Eviction); 8] = [
+    pub const NAMES: [(&str, Eviction); 11] = [
         ("adaptive", Eviction::Adaptive),
         ("lru", Eviction::Lru),
         ("none", Eviction::None),
@@ -33,7 +39,20 @@ impl Eviction {
         ("ttl", Eviction::Ttl),
         ("lfu", Eviction::Lfu),
         ("s3fifo", Eviction::S3Fifo),
+        ("volatile-lru", Eviction::VolatileLru),
+        ("volatile-lfu", Eviction::VolatileLfu),
+        ("volatile-random", Eviction::VolatileRandom),
     ];
+
+    /// Whether it evicts keys with a TTL, and no others.
+    pub fn is_volatile(self) -> bool {
+        matches!(self, Self::Ttl | Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom)
+    }
+
+    /// Whether it also evicts keys without a TTL.
+    pub fn evicts_any_key(self) -> bool {
+        self != Self::None && !self.is_volatile()
+    }
 
     /// Its name.
     pub fn name(self) -> &'static str {
@@ -59,7 +78,7 @@ impl Default for LfuConfig {
 /// Settings of one shard.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
-    /// Memory for items and index together, in bytes. The shard never uses more.
+    /// Memory for items and index together, in bytes. Only an overdraft exceeds it.
     pub memory_bytes: u64,
     /// Longest value, in bytes.
     pub item_bytes_max: u32,

@@ -170,6 +170,11 @@ impl Flush {
         self.items.iter().flatten().sum::<u64>() - self.live(Databases::ALL)
     }
 
+    /// Whether flushed items may still occupy memory.
+    pub(super) fn is_sweeping(&self) -> bool {
+        self.sweeps
+    }
+
     /// Items of past epochs, dead or alive.
     fn past(&self) -> u64 {
         let past = |items: &[u64; EPOCHS]| items.iter().sum::<u64>() - items[self.epoch as usize];

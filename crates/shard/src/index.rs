@@ -19,7 +19,7 @@
 //! [`Index::has_room`] is false.
 //!
 //! Buckets are in pages of the slab, so index and items share one memory limit and one resident
-//! set, and a page assigned to the index stays there until the limit is lowered (`shrinking`).
+//! set, and a page assigned to the index stays there until memory is short (`shrinking`).
 //! Refused: doubling (a pause, or two tables to
 //! probe for long), and cuckoo or Robin Hood placement (they move items of other buckets, and need
 //! spare room that costs more than the overflow lines).

@@ -250,10 +250,11 @@ impl Shard {
     }
 
     /// Follows a block of a collection that has moved to `to` with its label.
-    pub(super) fn label_moved(&mut self, chain: u32, to: ItemRef) {
-        let collection = self.chains[chain as usize].collection.as_ref();
-        let Some(collection) = collection.filter(|_| self.is_lasting()) else { return };
-        if let Some(BlockId(behind)) = collection.block_behind(BlockId(to.0)) {
+    pub(super) fn label_moved(&mut self, to: ItemRef, successor: Option<BlockId>) {
+        if !self.is_lasting() {
+            return;
+        }
+        if let Some(BlockId(behind)) = successor {
             let label = item::label(self.slab.memory(), ItemRef(behind));
             let place = BlockLabel::behind(Some(BlockId(to.0)));
             self.label(ItemRef(behind), BlockLabel { place, ..label });

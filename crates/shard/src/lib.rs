@@ -25,6 +25,7 @@ mod changes;
 mod classes;
 mod clear;
 mod collection;
+mod compaction;
 mod concat;
 mod concat_chained;
 mod config;
@@ -47,11 +48,13 @@ mod pages;
 mod prefetch;
 mod record;
 mod region;
+mod relocation;
 mod removal;
 mod replaying;
 mod rewind;
 mod saved_records;
 mod saving;
+mod shaping;
 mod sizes;
 mod slab;
 mod staged_allocation;
@@ -93,7 +96,7 @@ use counters::Counters;
 use eviction::Policy;
 use flush::Flush;
 use index::{Entry, Index};
-use item::{HAS_FLAGS, HAS_TTL, Head, Shape};
+use item::{HAS_TTL, Head, Shape};
 use pages::Drain;
 use removal::RemovalReason;
 use ringlane_collections::Collection;
@@ -212,12 +215,15 @@ pub struct Shard {
     awaits_memory: bool,
     /// Items evicted and chunks emptied so far, and what long values count as; wraps.
     work: u32,
-    /// Pages kept free for classes that have none, and for the index.
+    /// Pages kept free for classes that have none, for the index and as headroom.
     reserve_pages: u32,
     page_cursor: u32,
     /// Most items; `u64::MAX` for as many as fit.
     items_max: u64,
     eviction: Eviction,
+    /// See [`Eviction::evicts_any_key`].
+    evicts_any_key: bool,
+    compaction: Box<compaction::Compaction>,
     /// What is left to do since settings have changed.
     adaptation: Option<Box<Adaptation>>,
     /// The walk that checks a memory which another process has left.
@@ -290,6 +296,8 @@ impl Shard {
             page_cursor: 0,
             items_max: u64::MAX,
             eviction: config.eviction,
+            evicts_any_key: config.eviction.evicts_any_key(),
+            compaction: Box::default(),
             adaptation: None,
             verifying: None,
             slab,
@@ -510,28 +518,6 @@ impl Shard {
     /// 64 MiB the longest keys do not.
     fn has_chunk_for(&self, key_bytes: usize) -> bool {
         key_bytes + item::HEAD_BYTES_MAX <= self.slab.chunk_bytes_max()
-    }
-
-    /// The layout of an item. If eviction is disabled every item has a TTL block, so that a touch
-    /// never needs memory; a chained item too, so that its head never moves.
-    fn shape(
-        &self,
-        key_bytes: usize,
-        extended: u8,
-        value_bytes: usize,
-        flags: u32,
-        deadline: Deadline,
-    ) -> Shape {
-        let ttl = if !deadline.is_never() || !self.policy.evicts() { HAS_TTL } else { 0 };
-        let flags = if flags != 0 { HAS_FLAGS } else { 0 };
-        let extensions = ttl | flags | extended;
-        let whole = Shape { key_bytes, value_bytes, extensions, chained: false };
-        // An unchained item must stay unchained when it gets a TTL block.
-        if whole.with_ttl().chunk_bytes() <= self.slab.chunk_bytes_max() {
-            whole
-        } else {
-            Shape { chained: true, ..whole.with_ttl() }
-        }
     }
 
     #[inline(always)]

@@ -12,13 +12,13 @@
 //! whatever else the policy compares: without it memory would stay with the sizes that came first.
 //! Evicting stores pay for it in proportion to their size, so that a page is ready about when a
 //! page's worth was stored.
+//!
+//! Under policies that must keep some keys, `compaction` plans the drains, which evict nothing.
 
 use super::Shard;
 use super::allocate::view;
 use super::eviction::ChunkState;
-use super::item::{self, HAS_TTL, Head, Kind};
-use super::{Chain, piece_at};
-use ringlane_collections::BlockId;
+use super::item::{self, Head, Kind};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -45,6 +45,10 @@ pub(super) struct Drain {
     to: Option<u8>,
     /// Items at least this old, as the policy sees it, are evicted rather than moved.
     evict_age: u64,
+    /// The largest class into which compaction may move chunks.
+    pub(super) widest: u8,
+    /// A write waits for the page, so compaction also makes expensive moves.
+    pub(super) is_urgent: bool,
 }
 
 /// The outcome of a request to move a page.
@@ -94,13 +98,14 @@ impl Shard {
         }
         let mut adapting = self.adaptation.is_some() && self.adapt(now, &mut budget);
         if self.drain.is_none() {
-            self.plan_drain(now);
+            adapting |= self.plan_drain(budget, now);
         }
         if self.drain.is_some() {
             let moved = self.counters.slabs_moved;
             self.drain_some(now, &mut budget);
-            // On the way to a lower limit the next page follows at once.
-            adapting |= self.adaptation.is_some() && self.counters.slabs_moved > moved;
+            // On the way to a lower limit, and in compaction, the next page follows at once.
+            adapting |= (self.adaptation.is_some() || !self.evicts_any_key)
+                && self.counters.slabs_moved > moved;
         }
         self.free_removed(&mut budget);
         let reclaiming = self.reclaim_flushed(&mut budget);
@@ -151,22 +156,28 @@ impl Shard {
             return;
         }
         if self.drain.is_none() {
-            self.plan_drain(now);
+            self.plan_drain(DRAIN_PER_STORE, now);
         }
         self.drain_some(now, &mut { DRAIN_PER_STORE });
     }
 
-    /// Starts draining a page if one is needed.
-    fn plan_drain(&mut self, now: Instant) {
-        let over_limit = self.slab.is_over_limit();
-        let index_needs = self.index.wants_split() && self.index.needs_segment()
-            || self.index.is_short() && self.index.len() > 0 && self.index.overflow_used() > 0;
-        let free = self.slab.pages_free();
-        if (over_limit || free < self.reserve_pages || index_needs && free == 0)
+    /// Starts draining a page if one is needed. Returns whether compaction has more to do.
+    fn plan_drain(&mut self, budget: u32, now: Instant) -> bool {
+        if !self.evicts_any_key {
+            return self.compact_in_background(budget, now);
+        }
+        let (over_limit, free) = (self.slab.is_over_limit(), self.slab.pages_free());
+        if (over_limit || free < self.reserve_pages || free == 0 && self.index_needs_page())
             && let Some((class, age)) = self.donor(None, now)
         {
             self.start_drain_of(class, None, age);
         }
+        false
+    }
+
+    pub(super) fn index_needs_page(&self) -> bool {
+        self.index.wants_split() && self.index.needs_segment()
+            || self.index.is_short() && self.index.len() > 0 && self.index.overflow_used() > 0
     }
 
     /// Called after each eviction of `class`: occasionally compares the class with the others, and
@@ -212,9 +223,6 @@ impl Shard {
                 // Its items fit into the other pages.
                 return Some((class, u64::MAX));
             }
-            if !self.policy.evicts() {
-                continue;
-            }
             let age = self.class_age(class, now);
             let ratio = if pages == 1 { BALANCE_LAST_RATIO } else { BALANCE_RATIO };
             let gives = needing
@@ -232,20 +240,14 @@ impl Shard {
     }
 
     /// Evicts all items of the page being drained, for `class`; if there is none, of the page with
-    /// the fewest. False if there is no such page, or eviction is disabled.
+    /// the fewest. False if there is no such page.
     pub(super) fn start_emptying(&mut self, class: u8) -> bool {
-        if !self.policy.evicts() {
-            return false;
+        if let Some(drain) = &mut self.drain {
+            (drain.to, drain.evict_age) = (Some(class), 0);
+        } else {
+            let Some(page) = self.cheapest_page() else { return false };
+            self.start_drain(page, Some(class), 0);
         }
-        let (page, chunk) = match self.drain {
-            Some(drain) => (drain.page, drain.chunk),
-            None => {
-                let Some(page) = self.cheapest_page() else { return false };
-                self.slab.start_drain(page);
-                (page, 0)
-            }
-        };
-        self.drain = Some(Drain { page, chunk, to: Some(class), evict_age: 0 });
         true
     }
 
@@ -268,9 +270,10 @@ impl Shard {
     }
 
     /// Starts draining `page`, which holds nothing.
-    pub(super) fn start_drain(&mut self, page: u32, to: Option<u8>, evict_age: u64) {
+    pub(super) fn start_drain(&mut self, page: u32, to: Option<u8>, evict_age: u64) -> &mut Drain {
+        let widest = self.slab.page_class(page);
         self.slab.start_drain(page);
-        self.drain = Some(Drain { page, chunk: 0, to, evict_age });
+        self.drain.insert(Drain { page, chunk: 0, to, evict_age, widest, is_urgent: false })
     }
 
     /// Empties part of the page being drained, at most `budget` chunks.
@@ -291,17 +294,28 @@ impl Shard {
             let page = self.slab.page(drain.page);
             if page.held > 0 || drain.chunk >= page.fresh {
                 // Something here must stay: try another page later.
-                self.slab.stop_drain(drain.page);
-                self.drain = None;
-                return;
+                return self.abandon_drain(drain.page);
             }
             *budget -= 1;
             self.work = self.work.wrapping_add(1);
             let chunk = self.slab.chunk(drain.page, drain.chunk);
             drain.chunk += 1;
             self.drain = Some(drain);
-            self.changing(|shard| shard.clear_chunk(chunk, drain.evict_age, now));
+            if self.evicts_any_key {
+                self.changing(|shard| shard.clear_chunk(chunk, drain.evict_age, now));
+                continue;
+            }
+            let work = self.work;
+            if !self.compact_chunk(chunk, &drain, now) {
+                return self.abandon_drain(drain.page);
+            }
+            *budget = budget.saturating_sub(self.work.wrapping_sub(work));
         }
+    }
+
+    fn abandon_drain(&mut self, page: u32) {
+        self.slab.stop_drain(page);
+        self.drain = None;
     }
 
     /// Empties one chunk of the draining page.
@@ -311,7 +325,7 @@ impl Shard {
             ChunkState::Dead(head) => return self.evict(&head, now),
             ChunkState::Live(head) => head,
         };
-        if self.policy.evicts() && self.policy.age(&self.view(now), chunk, &head) >= evict_age {
+        if self.policy.age(&self.view(now), chunk, &head) >= evict_age {
             return self.evict(&head, now);
         }
         if chunk == head.item && self.has_many_blocks(&head) {
@@ -319,7 +333,7 @@ impl Shard {
         }
         let class = self.slab.class_of(chunk);
         let mut moved_to = self.slab.allocate(class);
-        if moved_to.is_none() && self.policy.evicts() {
+        if moved_to.is_none() {
             // Evict the class's oldest item, wherever it is.
             let chained = item::kind(self.slab.memory(), chunk) == Kind::Piece
                 || head.chain(self.slab.memory()).is_some();
@@ -337,39 +351,5 @@ impl Shard {
         if let Some(to) = moved_to {
             self.move_chunk(chunk, to, &head);
         }
-    }
-
-    /// Moves the content of a chunk, an item or a piece of one, to another chunk of the class.
-    fn move_chunk(&mut self, from: ItemRef, to: ItemRef, head: &Head) {
-        let (start, bytes) = (item::offset(from), self.slab.chunk_bytes_of(from));
-        self.slab.memory_mut().copy_within(start..start + bytes, item::offset(to));
-        if from == head.item {
-            let accessed = self.policy.moved(head.accessed);
-            item::set_accessed(self.slab.memory_mut(), to, accessed);
-            if let Some(chain) = head.chain(self.slab.memory()) {
-                self.adopt_pieces(chain, to);
-            }
-            let entry = self.find_again(self.hash_of(head), from);
-            self.index.replace(self.slab.memory_mut(), entry, to);
-            if head.has(HAS_TTL) {
-                self.wheel.relocate(self.slab.memory_mut(), to);
-            }
-        } else {
-            let chain = head.chain(self.slab.memory()).expect("a piece belongs to a chain");
-            let Chain { spans, collection } = &mut self.chains[chain as usize];
-            if let Some(collection) = collection {
-                collection.relocate(BlockId(from.0), BlockId(to.0));
-                self.preserve_block(head.item, BlockId(from.0), false);
-                self.preserve_block(head.item, BlockId(to.0), true);
-                self.label_moved(chain, to);
-                self.slab.free(from);
-                return;
-            }
-            let span = spans.iter_mut().find(|span| piece_at(span) == from);
-            span.expect("the chain lists its pieces").offset =
-                (item::offset(to) + super::PIECE_HEADER_BYTES) as u64;
-            self.label_pieces(chain);
-        }
-        self.slab.free(from);
     }
 }

@@ -152,7 +152,9 @@ impl Shard {
             self.unpin(item);
         }
         summary.next_version = self.next_cas;
-        summary.memory_bytes = u64::from(self.slab.pages_in_use()) * self.slab.page_bytes() as u64;
+        // An overdraft must not make the next start with the same limit leave keys out.
+        let pages = self.slab.pages_in_use().min(self.slab.pages_max());
+        summary.memory_bytes = u64::from(pages) * self.slab.page_bytes() as u64;
         Some(summary)
     }
 

@@ -71,6 +71,13 @@ pub(super) struct Class {
     pub(super) used: u64,
 }
 
+impl Class {
+    /// Unused chunks. Exact unless one of its pages is being drained.
+    pub(super) fn free_chunks(&self) -> u64 {
+        (self.pages.len() as u64 * u64::from(self.chunks_per_page)).saturating_sub(self.used)
+    }
+}
+
 /// The memory of one shard.
 pub(super) struct Slab {
     memory: Region,
@@ -89,6 +96,8 @@ pub(super) struct Slab {
     /// Freed pages that may be used again while too many are in use, and how many at most.
     spare: u32,
     spare_max: u32,
+    /// The next page may be taken although none is available within the limit.
+    has_grant: bool,
     /// First unused page.
     untouched: u32,
     /// Maximum pages in use. Those with lower numbers are within the limit.
@@ -136,6 +145,7 @@ impl Slab {
             surplus: Vec::new(),
             spare: 0,
             spare_max: 0,
+            has_grant: false,
             untouched: 0,
             pages_max: page_count as u32,
             pages_in_use: 0,
@@ -276,6 +286,13 @@ impl Slab {
             self.close(number, class);
         }
         Some(chunk)
+    }
+
+    /// The pages of `class` that have a free chunk.
+    pub(super) fn open_pages(&self, class: u8) -> impl Iterator<Item = u32> {
+        let link = |number| (number != NONE).then_some(number);
+        let first = link(self.classes[class as usize].open_head);
+        std::iter::successors(first, move |&number| link(self.page(number).next_open))
     }
 
     /// Frees a chunk. Returns true if its page became empty and was freed.
@@ -476,6 +493,7 @@ impl Slab {
             }
         }
         assert_eq!(in_use, self.pages_in_use);
+        assert!(!self.has_grant, "a granted page is taken at once");
         for (class, owner) in self.classes.iter().enumerate() {
             assert_eq!(owner.used, used_by_class[class], "chunks in use of class {class}");
             let mut number = owner.open_head;

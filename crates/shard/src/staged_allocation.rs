@@ -172,8 +172,7 @@ impl Shard {
         let there: usize = spans.iter().map(|span| span.bytes as usize).sum();
         let mut left = staged.value_bytes as usize - there;
         while left > 0 {
-            let wanted = (left + PIECE_HEADER_BYTES).min(self.slab.chunk_bytes_max());
-            let class = self.slab.class_for(wanted);
+            let class = self.piece_class(left);
             let Some(piece) = self.allocate_in_slices(class, slice, now)? else {
                 return Ok(false);
             };
@@ -209,6 +208,10 @@ impl Shard {
                 return Ok(None);
             } else if takes_page {
                 self.slab.assign(class);
+            } else if !self.evicts_any_key {
+                if !self.make_chunk_room(class, slice.steps - 1, left, now) {
+                    break self.allocate_oversized(class).ok_or(StageRefusal::OutOfMemory)?;
+                }
             } else if self.evict_from(class, now) {
                 self.balance(class, now);
             } else if self.slab.assign(class).is_some() {

@@ -2,8 +2,6 @@
 
 use super::Shard;
 use super::eviction::ChunkState;
-use super::item::{Head, Kind};
-use super::slab::CLASS_INDEX;
 use ringlane_types::counters;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Hit;
@@ -148,10 +146,7 @@ impl ClassCounters {
 
 /// The position of a walk over all items. `ScanCursor::default()` is the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ScanCursor {
-    page: u32,
-    chunk: u32,
-}
+pub struct ScanCursor(u64);
 
 impl Shard {
     /// The shard's gauges.
@@ -263,10 +258,9 @@ impl Shard {
         })
     }
 
-    /// Visits the live items in the next `limit` chunks after `cursor`; true unless the walk is
-    /// done. Over a whole walk an item that does not move is visited once; one that moves meanwhile
-    /// may be missed or visited twice. Does not count as a use. Only items of one database are
-    /// shown: the commands that list keys are memcached's, which knows no others.
+    /// Visits the live items of `database` among about `limit` items after `cursor`; true unless
+    /// the walk is done. The walk follows the index, as [`Shard::scan_records`] does, so it does
+    /// not miss items that move. It does not count as a use.
     pub fn scan(
         &self,
         database: Database,
@@ -275,40 +269,16 @@ impl Shard {
         now: Instant,
         mut visit: impl FnMut(&Hit<'_>),
     ) -> bool {
-        let view = self.view(now);
-        for _ in 0..limit {
-            if cursor.page >= self.slab.page_count() {
-                return false;
-            }
-            if self.slab.page_class(cursor.page) >= CLASS_INDEX
-                || cursor.chunk >= self.slab.page(cursor.page).fresh
-            {
-                cursor.page += 1;
-                cursor.chunk = 0;
-                continue;
-            }
-            let chunk = self.slab.chunk(cursor.page, cursor.chunk);
-            cursor.chunk += 1;
-            if super::item::kind(self.slab.memory(), chunk) != Kind::Item
-                || self.deferred_free == Some(chunk)
-                || self.pins.is_dead(chunk)
-                || Head::read(self.slab.memory(), chunk).database(self.slab.memory()) != database
-            {
-                continue;
-            }
-            // A pinned item is invisible to eviction, but exists.
-            match view.chunk_state(chunk) {
-                ChunkState::Dead(_) => {}
-                ChunkState::Live(head) => visit(&self.hit(&head, now)),
-                ChunkState::Unevictable if self.is_pinned(chunk) => {
-                    let head = Head::read(self.slab.memory(), chunk);
-                    if !view.is_dead(&head) {
-                        visit(&self.hit(&head, now));
-                    }
+        let next = self.scan_buckets(cursor.0, limit.max(1) as usize, |place| {
+            let mut examined = 0;
+            self.visit_place(place, |head| {
+                examined += 1;
+                if head.database(self.slab.memory()) == database && self.is_alive(&head, now) {
+                    visit(&self.hit(&head, now));
                 }
-                ChunkState::Unevictable => {}
-            }
-        }
-        cursor.page < self.slab.page_count()
+            });
+            examined
+        });
+        next.map(|next| cursor.0 = next).is_some()
     }
 }

@@ -328,7 +328,7 @@ impl Shard {
         {
             return Some(*old);
         }
-        let placed = if may_remove || self.policy.evicts() {
+        let placed = if may_remove || self.evicts_any_key {
             // Its memory may be just what is needed.
             self.remove_found(request, *entry, old);
             self.put(request, None, put, now)

@@ -271,9 +271,9 @@ fn with_eviction_a_set_always_succeeds() {
 
 #[test]
 fn a_long_value_that_nobody_reads_makes_room_for_short_ones() {
-    // Without deadlines `ttl` has no order, and what nobody reads displaces nothing with `s3fifo`.
-    let others = [Eviction::None, Eviction::Ttl, Eviction::S3Fifo];
-    for (name, eviction) in Eviction::NAMES.into_iter().filter(|it| !others.contains(&it.1)) {
+    // What nobody reads displaces nothing with `s3fifo`.
+    let displaces = |eviction: Eviction| eviction.evicts_any_key() && eviction != Eviction::S3Fifo;
+    for (name, eviction) in Eviction::NAMES.into_iter().filter(|it| displaces(it.1)) {
         let config = ShardConfig { memory_bytes: 16 << 20, item_bytes_max: 8 << 20, eviction };
         let mut bench = Bench::of(&config, HashSecret::of_seed(7));
         bench.set("long", &"v".repeat(6 << 20));

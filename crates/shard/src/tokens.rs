@@ -146,11 +146,9 @@ impl Shard {
             self.forget_token(former);
         }
         let replaces = current.is_some_and(|current| self.tokens.by_owner.contains_key(&current));
-        if !replaces && self.tokens.by_owner.len() >= self.slab.limit_bytes() / BYTES_PER_TOKEN {
-            if !self.policy.evicts() {
-                return false;
-            }
-            self.evict_for_token(hash, now);
+        let is_full = self.tokens.by_owner.len() >= self.slab.limit_bytes() / BYTES_PER_TOKEN;
+        if !replaces && is_full && !self.evict_for_token(hash, now) {
+            return false;
         }
         self.changing(|shard| {
             shard.forget_token(owner);
@@ -190,16 +188,21 @@ impl Shard {
     }
 
     /// Gives up a token and its item, of another key than that of `hash` if there is any.
-    fn evict_for_token(&mut self, hash: KeyHash, now: Instant) {
+    /// Returns false if the policy spares all candidates.
+    fn evict_for_token(&mut self, hash: KeyHash, now: Instant) -> bool {
+        const CANDIDATES: usize = 32;
         let Tokens { by_owner, cursor, .. } = &self.tokens;
-        let mut owners = by_owner.range(*cursor..).chain(by_owner).map(|(owner, _)| *owner);
-        let Some(owner) = owners.find(|owner| owner.0 != hash.to_bits()) else { return };
+        let owners = by_owner.range(*cursor..).chain(by_owner).map(|(owner, _)| *owner);
+        let mut others = owners.filter(|owner| owner.0 != hash.to_bits()).take(CANDIDATES);
+        let may_go = |owner: &Owner| self.item_of(*owner).is_none_or(|head| self.may_evict(&head));
+        let Some(owner) = others.find(may_go) else { return self.evicts_any_key };
         if let Some(head) = self.item_of(owner) {
             self.run_deferred_free();
             self.settle_changes();
             self.changing(|shard| shard.evict(&head, now));
         }
         self.forget_token(owner);
+        true
     }
 
     /// Looks at the next `count` tokens, and drops those whose items are gone.

@@ -16,6 +16,8 @@
 //! (logarithmic, and pointers to maintain) and lists without backward links (deleting an item would
 //! have to leave a placeholder).
 
+use std::iter::successors;
+
 use super::deadline;
 use super::item;
 use ringlane_types::key::Database;
@@ -253,6 +255,23 @@ impl TtlWheel {
             }
             self.tick = self.next_event().map_or(target, |event| event.min(target));
         }
+    }
+
+    /// Whether items may have expired more than a tick ago and still be linked.
+    pub(super) fn is_behind(&self, now: Instant) -> bool {
+        self.linked > 0 && self.tick + 1 < now.as_millis() / TICK_MILLIS
+    }
+
+    /// All linked items, roughly in the order of their deadlines: slots are not sorted within.
+    pub(super) fn soonest_first(&self, memory: &[u8]) -> impl Iterator<Item = ItemRef> {
+        let slots = self.occupied.iter().enumerate().flat_map(|(level, bits)| {
+            successors(next_set_bit(bits, 0), |slot| next_set_bit(bits, slot + 1))
+                .map(move |slot| level * SLOTS + slot)
+        });
+        let link = |link| (link != 0).then_some(ItemRef(link));
+        slots.flat_map(move |slot| {
+            successors(link(self.heads[slot]), move |&item| link(item::next(memory, item)))
+        })
     }
 
     fn slot_for(&self, due: u64) -> usize {

@@ -60,10 +60,12 @@ pub fn run(bytes: &[u8]) {
     let choice = input.byte() as usize;
     let pressed = choice & 1 == 1;
     use Eviction::{Adaptive, Fifo, Lfu, Lru, Random, S3Fifo, Ttl};
+    // A full shard refuses writes under `ttl`, which the reference store never does.
+    let ttl = if pressed { Lru } else { Ttl };
     let config = ShardConfig {
         memory_bytes: if pressed { 1 << 20 } else { 6 << 20 },
         item_bytes_max: 256 << 10,
-        eviction: [Lru, Fifo, Random, Ttl, Lfu, S3Fifo, Adaptive, Adaptive][choice >> 1 & 7],
+        eviction: [Lru, Fifo, Random, ttl, Lfu, S3Fifo, Adaptive, Adaptive][choice >> 1 & 7],
     };
     let mut shard = Shard::new(&config, Rc::new(HashSecret::of_seed(5)), 0, 1);
     enable_tombstones(&mut shard, &retention(), 4 << 20);

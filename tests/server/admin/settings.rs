@@ -111,8 +111,13 @@ fn redis_clients_limit_the_items_and_choose_the_policy() {
     assert_eq!(node.server.stat("curr_items"), 101);
     assert_eq!(redis(&mut client, "CONFIG SET maxmemory-policy noeviction"), "+OK");
     assert!(redis(&mut client, "SET further v").starts_with("-OOM"));
-    let refusal = redis(&mut client, "CONFIG SET maxmemory-policy volatile-lru");
-    assert!(refusal.contains("must be one of the following: volatile-ttl"), "{refusal}");
+    let refusal = redis(&mut client, "CONFIG SET maxmemory-policy volatile-fifo");
+    assert!(refusal.contains("must be one of the following: volatile-lru"), "{refusal}");
+    for policy in ["volatile-lru", "volatile-lfu", "volatile-random"] {
+        assert_eq!(redis(&mut client, &format!("CONFIG SET maxmemory-policy {policy}")), "+OK");
+        assert_eq!(node.setting("eviction_policy"), policy);
+        assert!(redis(&mut client, "SET further v").starts_with("-OOM"), "no key has a TTL");
+    }
     let line = "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 3 max-entries 20";
     assert_eq!(redis(&mut client, line), "+OK");
     node.server.wait_for("items to go", |server| server.stat("curr_items") == 20);

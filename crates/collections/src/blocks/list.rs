@@ -100,7 +100,8 @@ mod tests {
                     }
                     _ => {
                         let old = std::mem::replace(&mut model[index].id, BlockId(new));
-                        assert!(blocks.relocate(old, BlockId(new)));
+                        assert!(blocks.places().any(|it| (it.0, it.1.id) == (place, old)));
+                        blocks.update(place, |block| block.id = BlockId(new));
                     }
                 }
             }

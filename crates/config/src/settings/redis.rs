@@ -12,9 +12,11 @@ pub const SCHEDULE: &str = "redis: save";
 pub const LONGEST_VALUE: &str = "redis: proto-max-bulk-len";
 pub const ZONE: &str = "redis: availability-zone";
 
-/// Redis' policies that one of ours stands for. The other `volatile-` policies promise to keep
-/// keys without a TTL.
-const POLICIES: [(&str, Eviction); 5] = [
+/// Redis' policies, each with ours that stands for it.
+const POLICIES: [(&str, Eviction); 8] = [
+    ("volatile-lru", Eviction::VolatileLru),
+    ("volatile-lfu", Eviction::VolatileLfu),
+    ("volatile-random", Eviction::VolatileRandom),
     ("volatile-ttl", Eviction::Ttl),
     ("allkeys-lru", Eviction::Lru),
     ("allkeys-lfu", Eviction::Lfu),

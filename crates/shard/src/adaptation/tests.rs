@@ -140,13 +140,13 @@ fn the_number_of_items_is_kept_and_reached() {
         let mut bench = Bench::new(eviction, 4 * MIB);
         bench.shard.set_items_max(Some(3000));
         let stored = (0..4000).filter(|&number| bench.set(number, 8 << (number % 3))).count();
-        assert_eq!(stored, if eviction == Eviction::None { 3000 } else { 4000 }, "{name}");
+        assert_eq!(stored, if eviction.evicts_any_key() { 4000 } else { 3000 }, "{name}");
         let kept = (0..4000).find(|&number| bench.has(number)).expect("an item");
         assert!(bench.set(kept, 200), "{name}: a replacement is no further item");
         assert_eq!(bench.shard.gauges().items, 3000, "{name}");
         bench.shard.set_items_max(Some(10));
         bench.settle();
-        let left = if eviction == Eviction::None { 3000 } else { 10 };
+        let left = if eviction.evicts_any_key() { 10 } else { 3000 };
         assert_eq!(bench.shard.gauges().items, left, "{name}");
     }
 }
@@ -180,11 +180,10 @@ fn every_policy_takes_over_from_every_other() {
             }
             let stored = (1000..5000).filter(|&it| bench.set(it, 1000) && bench.has(it)).count();
             let old = (20..1000).filter(|&number| bench.has(number)).count();
-            match second {
-                Eviction::None => assert!(stored < 200 && old > 600, "{from} to {to}"),
-                // It has no order for items without a deadline.
-                Eviction::Ttl => assert_eq!(stored, 4000, "{from} to {to}"),
-                _ => assert!(stored == 4000 && old < 150, "{from} to {to}: {stored}, {old}"),
+            if second.evicts_any_key() {
+                assert!(stored == 4000 && old < 150, "{from} to {to}: {stored}, {old}");
+            } else {
+                assert!(stored < 200 && old > 600, "{from} to {to}: {stored}, {old}");
             }
             bench.shard.check_invariants();
         }

@@ -74,8 +74,9 @@ impl Shard {
             self.unguard(head);
         }
         let Some(collection) = collection else { return Response::OutOfMemory };
-        if let Some((entry, head)) = &found {
-            self.remove_found(request, *entry, head);
+        if let Some((_, head)) = &found {
+            // The allocations may have moved the entry.
+            self.remove_found(request, self.find_again(request.hash, head.item), head);
         }
         if !self.return_collection(request, None, Box::new(collection), true, now) {
             return Response::OutOfMemory;

@@ -160,6 +160,11 @@ impl Shard {
         }
     }
 
+    /// Whether a reply is being sent from the collection of this item.
+    pub(crate) fn has_readings_of(&self, head: &Head) -> bool {
+        head.chain(self.slab.memory()).is_some_and(|chain| self.collections.readings.need(chain))
+    }
+
     /// Ends those of an item whose memory is needed at once.
     pub(crate) fn end_readings_of(&mut self, head: &Head) {
         let chain = head.chain(self.slab.memory());

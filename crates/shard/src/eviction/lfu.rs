@@ -92,6 +92,11 @@ impl Lfu {
         self.random.old_age(view, class)
     }
 
+    /// The item's place in the order of eviction.
+    pub(super) fn rank(&self, view: &EvictionView<'_>, head: &Head) -> u64 {
+        self.sweep.order().place(view, head)
+    }
+
     /// What is left now of the level in an access time.
     #[inline]
     pub(super) fn level(&self, accessed: u32, now: Instant) -> u32 {

@@ -3,7 +3,8 @@
 //! A policy selects a victim of one slab class; the shard removes it. A policy keeps no list of
 //! items: it examines the items themselves through [`EvictionView`], so an item pays nothing for
 //! being evictable and a hit writes at most its access time, whose lowest bits belong to the policy
-//! if it counts uses (`frequency`).
+//! if it counts uses (`frequency`). Policies that spare keys without a TTL count uses in the same
+//! way, but select their victims in `volatile`.
 
 mod adaptive;
 mod fifo;
@@ -14,7 +15,7 @@ mod lru;
 mod random;
 mod s3fifo;
 mod sweep;
-mod ttl;
+mod volatile;
 mod worth;
 
 use adaptive::Adaptive;
@@ -23,7 +24,6 @@ use lfu::Lfu;
 use lru::Lru;
 use random::Any;
 use s3fifo::S3Fifo;
-use ttl::Ttl;
 
 use super::flush::Flush;
 use super::item::{self, Head, Kind};
@@ -41,14 +41,12 @@ pub(super) enum Policy {
     Adaptive(Box<Adaptive>),
     /// Least recently used.
     Lru(Lru),
-    /// Nothing is evicted.
+    /// No state: nothing is evicted, or `volatile` goes by deadlines.
     None,
     /// First in, first out.
     Fifo(Fifo),
     /// Any.
     Random(Any),
-    /// Nearest deadline first.
-    Ttl(Ttl),
     /// Least frequently used.
     Lfu(Lfu),
     /// Three queues.
@@ -60,20 +58,13 @@ impl Policy {
     pub(super) fn new(eviction: Eviction, class_count: usize, seed: u64) -> Self {
         match eviction {
             Eviction::Adaptive => Policy::Adaptive(Box::new(Adaptive::new(class_count, seed))),
-            Eviction::Lru => Policy::Lru(Lru::new(class_count, seed)),
-            Eviction::None => Policy::None,
+            Eviction::Lru | Eviction::VolatileLru => Policy::Lru(Lru::new(class_count, seed)),
+            Eviction::None | Eviction::Ttl => Policy::None,
             Eviction::Fifo => Policy::Fifo(Fifo::new(class_count, seed)),
-            Eviction::Random => Policy::Random(Any::new(seed)),
-            Eviction::Ttl => Policy::Ttl(Ttl::new(class_count, seed)),
-            Eviction::Lfu => Policy::Lfu(Lfu::new(class_count, seed)),
+            Eviction::Random | Eviction::VolatileRandom => Policy::Random(Any::new(seed)),
+            Eviction::Lfu | Eviction::VolatileLfu => Policy::Lfu(Lfu::new(class_count, seed)),
             Eviction::S3Fifo => Policy::S3Fifo(Box::new(S3Fifo::new(class_count, seed))),
         }
-    }
-
-    /// Whether items may be evicted at all.
-    #[inline]
-    pub(super) fn evicts(&self) -> bool {
-        !matches!(self, Policy::None)
     }
 
     /// An item of `class` to evict, dead ones first. `None` if the class has no evictable item.
@@ -84,7 +75,6 @@ impl Policy {
             Policy::None => None,
             Policy::Fifo(fifo) => fifo.victim(view, class),
             Policy::Random(any) => any.victim(view, class),
-            Policy::Ttl(ttl) => ttl.victim(view, class),
             Policy::Lfu(lfu) => lfu.victim(view, class),
             Policy::S3Fifo(s3fifo) => s3fifo.victim(view, class),
         }
@@ -100,7 +90,6 @@ impl Policy {
             Policy::None => 0,
             Policy::Fifo(fifo) => fifo.eviction_age(view, class),
             Policy::Random(any) => any.eviction_age(view, class),
-            Policy::Ttl(ttl) => ttl.eviction_age(view, class),
             Policy::Lfu(lfu) => lfu.eviction_age(view, class),
             Policy::S3Fifo(s3fifo) => s3fifo.eviction_age(view, class),
         };

@@ -1,4 +1,4 @@
-//! How the index gives up pages when the memory limit is lowered, in small steps.
+//! How the index gives up pages when memory is short, in small steps.
 //!
 //! Buckets are merged in the reverse order of their splits. Pages of buckets are copied whole. Overflow lines are
 //! linked by position, so their pages are *retired* together: no line there is used again, and one walk over the
@@ -33,6 +33,18 @@ impl Index {
         self.shrinking.buckets_most.max(self.bucket_count)
     }
 
+    /// Whether the index has lost so many items that merging would free a page.
+    pub(crate) fn is_sparse(&self) -> bool {
+        let buckets = self.items / (MERGED_LOAD - 1);
+        (buckets >> self.segment_shift) + 1 < self.segments.len() as u64
+    }
+
+    /// Whether the overflow lines fit into `free_pages`, and into half of their present pages.
+    pub(crate) fn can_repack_overflow(&self, free_pages: u32) -> bool {
+        let needed = (self.overflow_used >> self.segment_shift) as usize + 1;
+        2 * needed < self.overflow_pages.len() && needed <= free_pages as usize
+    }
+
     /// Merges the last bucket into the one that it was split from. False if there are items enough for it, or
     /// the chain has no room.
     pub(crate) fn merge(&mut self, memory: &mut [u8]) -> bool {
@@ -44,7 +56,7 @@ impl Index {
         [into, last]
             .into_iter()
             .for_each(|bucket| self.visit_bucket(memory, bucket, |_| count += 1));
-        if count > CHAIN_ENTRIES_MAX || count > ENTRIES && !self.has_overflow_for_chain() {
+        if count >= CHAIN_ENTRIES_MAX || count > ENTRIES && !self.has_overflow_for_chain() {
             return false;
         }
         let mut entries = ArrayVec::<_, CHAIN_ENTRIES_MAX>::new();
@@ -144,7 +156,7 @@ impl Index {
     }
 
     /// Whether there are lines enough for the longest chain.
-    pub(super) fn has_overflow_for_chain(&self) -> bool {
+    pub(crate) fn has_overflow_for_chain(&self) -> bool {
         self.overflow_free_count + self.overflow_left() >= CHAIN_BUCKETS_MAX
     }
 }

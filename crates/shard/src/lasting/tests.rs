@@ -243,7 +243,7 @@ proptest! {
                 if is_graceful {
                     life.shard.write_summary(life.now);
                 }
-                let (_, eviction) = Eviction::NAMES[life.below(8) as usize];
+                let (_, eviction) = Eviction::NAMES[life.below(Eviction::NAMES.len() as u64) as usize];
                 prop_assert_eq!(life.restart(eviction), Ok(()));
                 life.shard.check_invariants();
                 prop_assert!(life.contents() == contents);

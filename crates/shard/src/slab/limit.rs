@@ -35,9 +35,7 @@ impl Slab {
     /// Changes the maximum pages in use; pages beyond it have to be drained.
     pub(crate) fn set_pages_max(&mut self, pages_max: u32) {
         self.pages_max = pages_max.min(self.room_pages());
-        let count = self.pages.len().max(self.pages_max as usize);
-        self.pages.resize(count, UNUSED_PAGE);
-        self.page_class.resize(count, CLASS_FREE);
+        self.track_pages(self.pages_max);
         let free = (0..self.untouched).rev().filter(|&page| self.is_free(page));
         (self.free_pages, self.surplus) = free.partition(|&page| page < self.pages_max);
     }
@@ -51,12 +49,44 @@ impl Slab {
     /// A freed page for a slab that has none within its limit.
     #[cold]
     pub(super) fn take_spare(&mut self) -> Option<u32> {
+        if std::mem::take(&mut self.has_grant) {
+            return Some(self.take_granted());
+        }
         if !self.is_over_limit() || self.spare == 0 {
             return None;
         }
         let number = self.free_pages.pop().or_else(|| self.surplus.pop())?;
         self.spare -= 1;
         Some(number)
+    }
+
+    /// Lets the next assignment exceed the limit. Returns false if no addresses are left.
+    pub(crate) fn grant_page(&mut self) -> bool {
+        debug_assert_eq!(self.pages_free(), 0);
+        self.has_grant = self.pages_in_use < self.room_pages();
+        self.has_grant
+    }
+
+    pub(crate) fn has_grant(&self) -> bool {
+        self.has_grant
+    }
+
+    fn take_granted(&mut self) -> u32 {
+        if let Some(number) = self.free_pages.pop().or_else(|| self.surplus.pop()) {
+            return number;
+        }
+        let number = (self.pages_max..self.room_pages()).find(|&page| self.is_free(page));
+        let number = number.expect("fewer pages are in use than exist");
+        self.untouched = self.untouched.max(number + 1);
+        self.track_pages(self.untouched);
+        number
+    }
+
+    /// Ensures that the first `count` pages have a state.
+    fn track_pages(&mut self, count: u32) {
+        let count = self.pages.len().max(count as usize);
+        self.pages.resize(count, UNUSED_PAGE);
+        self.page_class.resize(count, CLASS_FREE);
     }
 
     /// Whether [`Slab::take_surplus`] has a page.

@@ -232,7 +232,7 @@ fn fifo_and_random_hit_as_often_as_exact_ones_and_less_often_than_lru() {
 }
 
 #[test]
-fn the_nearest_deadlines_go_first_and_items_without_one_last() {
+fn the_nearest_deadlines_go_first_and_items_without_one_stay() {
     let config =
         ShardConfig { memory_bytes: 4 << 20, eviction: Eviction::Ttl, ..ShardConfig::tiny() };
     let secret = HashSecret::of_seed(5);
@@ -271,7 +271,7 @@ fn the_nearest_deadlines_go_first_and_items_without_one_last() {
         }
     }
     let share = 100.0 * f64::from(early) / f64::from(late + early);
-    assert!(for_ever > keys / 64 * 95 / 100, "{for_ever} without a deadline, {late} late, {early}");
+    assert_eq!(for_ever, keys.div_ceil(64));
     assert!(
         share < 20.0,
         "{share:.1} % of the items kept expire early: {late} late, {early} early"

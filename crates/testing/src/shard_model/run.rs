@@ -41,10 +41,11 @@ fn run_with(secret: &HashSecret, bytes: &[u8]) {
         eviction: match choice >> 4 & 3 {
             0 => [Eviction::Adaptive, Eviction::Adaptive, Eviction::Adaptive, Eviction::Lru]
                 [choice as usize >> 2 & 3],
-            1 => Eviction::None,
+            1 => [Eviction::None, Eviction::None, Eviction::VolatileLru, Eviction::VolatileRandom]
+                [choice as usize >> 2 & 3],
             2 => [Eviction::Fifo, Eviction::Random, Eviction::Ttl, Eviction::Lfu]
                 [choice as usize >> 2 & 3],
-            _ => [Eviction::S3Fifo, Eviction::S3Fifo, Eviction::Lfu, Eviction::None]
+            _ => [Eviction::S3Fifo, Eviction::S3Fifo, Eviction::Lfu, Eviction::VolatileLfu]
                 [choice as usize >> 2 & 3],
         },
     };
@@ -83,7 +84,7 @@ impl<'a> Pair<'a> {
             model: Model::new(config.item_bytes_max as u64, shard.frequency_mask()),
             shard,
             secret,
-            evicts: config.eviction != Eviction::None,
+            evicts: config.eviction.evicts_any_key(),
             now,
             last_cas: 0,
             core: core_count as u64 - 1,
@@ -381,6 +382,8 @@ impl<'a> Pair<'a> {
     fn fill(&mut self, input: &mut Input<'_>) {
         let count = 1 + input.byte() as u32;
         let bytes = input.value_bytes() / 4;
+        let expires = count.is_multiple_of(2).then(|| self.now.after(Duration::from_secs(600)));
+        let deadline = expires.map_or(Deadline::NEVER, Deadline::at);
         for _ in 0..count {
             self.filler += 1;
             let key = format!("BCDE{:03x}", self.filler);
@@ -388,7 +391,7 @@ impl<'a> Pair<'a> {
             let request = Request {
                 key: key.as_bytes(),
                 hash: KeyHash::of(key.as_bytes(), self.secret),
-                operation: Operation::Store(Store::set(&value)),
+                operation: Operation::Store(Store { deadline, ..Store::set(&value) }),
             };
             let fits = self.model.fits(bytes);
             match self.shard.execute(&request, self.now) {
@@ -435,7 +438,8 @@ impl<'a> Pair<'a> {
     /// Whether the shard may lack an item that the model has.
     fn may_be_gone(&self, key: &[u8]) -> bool {
         self.model.items.get(key).is_some_and(|item| {
-            let evicted = item.evictions < self.shard.counters().evictions;
+            let evicted = (self.evicts || !item.deadline.is_never())
+                && item.evictions < self.shard.counters().evictions;
             // A far deadline is kept in whole seconds, rounded down.
             let second = item.deadline.as_millis() / 1000 * 1000;
             evicted || second <= self.now.as_millis()

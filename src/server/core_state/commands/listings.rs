@@ -109,6 +109,11 @@ impl CoreState {
         };
         let is_last = next.is_none();
         query.cursor = next.unwrap_or_default();
+        if count > *left {
+            // A core lists whole index buckets.
+            let ends = memchr::memchr_iter(b'\n', lines).take(*left as usize);
+            lines = &lines[..ends.last().map_or(0, |end| end + 1)];
+        }
         *left -= count.min(*left);
         let room = (CACHE_DUMP_BYTES_MAX - query.dump.closing().len()).saturating_sub(*bytes);
         if query.dump == Dump::Cache && lines.len() > room {

@@ -52,8 +52,9 @@ pub(super) static ROWS: &[Setting] = &[
     setting("eviction", Memory, field!(eviction, EVICTION))
         .help(
             "Eviction policy: `adaptive` (learns which items are read least for their size), \
-             `lru`, `lfu`, `s3fifo` (new items are on probation), `fifo`, `random`, `ttl` \
-             (earliest expiry first) or `none` (writes fail)",
+             `lru`, `lfu`, `s3fifo` (new items are on probation), `fifo`, `random` or `none` \
+             (writes fail). `volatile-lru`, `volatile-lfu`, `volatile-random` and `ttl` (earliest \
+             expiry first) evict only keys with a TTL",
         )
         .default("adaptive")
         .live()

@@ -55,7 +55,7 @@ fn swapped(_: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
 fn refusing(memory: &MemoryUse, snapshot: &Snapshot<'_>) -> Option<String> {
     let refused = snapshot.sum(|core| core.counters.store_no_memory);
     let evicts = snapshot.config.eviction != Eviction::None;
-    let help = match evicts {
+    let help = match snapshot.config.eviction.evicts_any_key() {
         true => "Raise --memory.",
         false => "Raise --memory, give keys a TTL, or choose a policy with --eviction.",
     };
