@@ -53,6 +53,7 @@ fn parties(keys: [Option<Keyring>; 2]) -> [Arc<Party>; 2] {
             frame_bytes_max: 1 << 20,
             clients: ClientEndpoint { port: 11211, ..ClientEndpoint::default() },
             link_version: VERSION,
+            affiliation: Default::default(),
             terms: terms(),
             key: keys.next().expect("one for each"),
             listed: None,

@@ -13,6 +13,7 @@ mod databases;
 mod failover;
 mod flushes;
 mod host_names;
+mod identity;
 mod linearizability;
 mod link_encryption;
 mod link_security;

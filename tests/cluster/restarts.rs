@@ -32,7 +32,7 @@ impl Disks {
     }
 
     /// A node that is not started yet, with its own directory after each of `flags` that ends in `-dir`.
-    fn node(&self, id: &str, ip: Ipv4Addr, join: &[Ipv4Addr], flags: &[&str]) -> Node {
+    pub fn node(&self, id: &str, ip: Ipv4Addr, join: &[Ipv4Addr], flags: &[&str]) -> Node {
         let (directory, mut all) = (self.0.join(id), vec!["-m", "64", "-t", "1"]);
         DirBuilder::new().recursive(true).mode(0o700).create(&directory).expect("it is ours");
         for flag in flags {
@@ -122,7 +122,7 @@ fn stop(cluster: &mut Cluster, at: usize) {
     }
 }
 
-fn wait_until_said(node: &Node, words: &str) {
+pub fn wait_until_said(node: &Node, words: &str) {
     wait_for(words, || node.log().contains(words));
 }
 
@@ -199,22 +199,6 @@ fn rejected_memory_stops_a_node_that_does_not_evict() {
     outlive_last_node(&mut cluster);
     wait_for("its exit", || cluster.nodes[2].exit_code() == Some(1));
     wait_until_said(&cluster.nodes[2], "remove that memory to join without data");
-}
-
-#[test]
-fn data_of_another_cluster_is_dropped() {
-    let disks = Disks::new("foreign");
-    let mut former = disks.cluster(1, &["--snapshot-dir"]);
-    stop(&mut former, 0);
-    let ip = loopback();
-    let first = disks.node("first", ip, &[], &["--snapshot-dir"]);
-    let second = disks.node("n0", loopback(), &[ip], &["--snapshot-dir"]);
-    let mut cluster = Cluster::of(vec![first]);
-    cluster.nodes.push(second);
-    cluster.nodes[1].start();
-    wait_until_said(&cluster.nodes[1], "it belongs to another cluster");
-    cluster.wait_ready();
-    expect(&cluster.nodes[1], 0..KEYS, None);
 }
 
 #[test]
@@ -391,10 +375,12 @@ fn a_latecomer_that_has_lost_tombstones_has_the_older_data_flushed() {
     delete(&cluster.nodes[1], 0..100);
     churn(&mut cluster.nodes[1].client(), 6000);
     stop(&mut cluster, 1);
-    for at in 0..2 {
-        cluster.nodes[at].start();
-        cluster.wait_ready();
-    }
+    cluster.nodes[0].start();
+    wait_until_said(&cluster.nodes[0], "n1, which held data");
+    crate::admin::shown(&cluster.nodes[0], &["forget", "n1", "--yes", "--force"]);
+    cluster.wait_ready();
+    cluster.nodes[1].start();
+    cluster.wait_ready();
     wait_until_gone(&cluster, 0..100);
 }
 

@@ -331,6 +331,16 @@ fn no_deleted_key_comes_back_with_a_node() {
 }
 
 #[test]
+fn a_minority_decides_nothing_however_long_it_is_cut_off_and_whoever_restarts() {
+    withstands(|seed, _| World::outlast_a_partition(seed), None);
+}
+
+#[test]
+fn clusters_stay_apart_when_an_address_is_reused() {
+    withstands(|seed, _| World::reuse_an_address(seed), None);
+}
+
+#[test]
 fn a_rolling_restart_keeps_the_only_copies() {
     withstands(World::restart_in_turn, Some(Sabotage::SendNoCopies));
 }

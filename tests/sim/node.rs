@@ -403,6 +403,8 @@ impl Node {
                         GovernorNotice::RestartedEmpty(boot) => {
                             (self.boot, self.view) = (*boot, None);
                             self.full.clear();
+                            // New links count their frames from the start.
+                            self.openers.clear();
                             self.cores.iter_mut().for_each(|core| core.store.clear());
                         }
                         GovernorNotice::Redundant => wants.is_redundant = true,

@@ -28,8 +28,10 @@ mod clocks;
 mod copies;
 mod faults;
 mod outages;
+mod partitions;
 mod parts;
 mod restarts;
+mod reused_addresses;
 mod size;
 mod starting;
 mod state;
@@ -47,6 +49,7 @@ pub struct World {
     options: Options,
     random: Xoshiro256PlusPlus,
     network: Network,
+    deployment: starting::Deployment,
     nodes: Vec<Node>,
     /// For each node, the nodes it has links with, and their boots.
     links: Vec<HashSet<(NodeKey, Boot)>>,
@@ -108,6 +111,7 @@ impl World {
             options,
             random,
             network,
+            deployment: <_>::default(),
             nodes: Vec::new(),
             links: Vec::new(),
             wake_at: Vec::new(),

@@ -92,6 +92,7 @@ mod key_queue;
 mod leads;
 mod leases;
 mod long_calls;
+mod minority;
 mod newest;
 mod notices;
 mod old_data;

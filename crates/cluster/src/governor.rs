@@ -31,6 +31,7 @@ use ringlane_ring::RingParameters;
 use ringlane_types::time::Instant;
 
 mod clock_sync;
+mod cluster_id;
 mod event;
 mod founding;
 mod hot_list;
@@ -130,6 +131,7 @@ pub struct Governor {
     decided_at: Instant,
     /// The last round in which no majority of the members was alive.
     majority_since: Instant,
+    majority: majority::Majority,
     flushed: Flushed,
     clock_sync: clock_sync::ClockSync,
     round_at: Instant,
@@ -179,6 +181,7 @@ impl Governor {
             link_loss_probes: LinkLossProbes::default(),
             decided_at: Instant::default(),
             majority_since: Instant::default(),
+            majority: <_>::default(),
             flushed: Flushed::NOTHING,
             clock_sync: clock_sync::ClockSync::default(),
             round_at: Instant::default(),
@@ -334,9 +337,10 @@ impl Governor {
         self.round_at = now.after(ROUND_PERIOD);
         self.steer_clock(effects);
         self.watch_horizon(now, effects);
+        self.drop_obsolete_roster(now, effects);
         self.found_cluster(now, effects);
         self.vouch(now, effects);
-        self.note_majority(now);
+        self.note_majority(now, effects);
         self.update_gone(now);
         self.request_own_membership(now, effects);
         self.hot_here.expire(now);
@@ -486,6 +490,8 @@ impl Governor {
     ) {
         match message {
             NodeMessage::Consensus(ConsensusMessage::Chain(_)) if !self.may_learn_roster() => {}
+            NodeMessage::Consensus(ConsensusMessage::Chain(chain))
+                if chain.last().is_some_and(|last| self.intercept_roster(last, now, effects)) => {}
             NodeMessage::Consensus(message) => {
                 // A late message must not add a node that has left or is gone.
                 if let ConsensusMessage::RequestChange(RosterChange::Add(member)) = &message
@@ -557,10 +563,7 @@ impl Governor {
             match effect {
                 ConsensusEffect::Send { to, message } => send_consensus(to, message, effects),
                 ConsensusEffect::Decided(roster) => self.decided(roster, now, effects),
-                ConsensusEffect::HistorySuperseded(_) => {
-                    let why = "joining a longer, diverged history of this cluster without data";
-                    return self.restart_empty(why, now, effects);
-                }
+                ConsensusEffect::HistorySuperseded(by) => return self.yield_to(&by, now, effects),
             }
         }
         let (seen, decided) = (self.view.as_ref(), self.consensus.roster());

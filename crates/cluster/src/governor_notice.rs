@@ -24,6 +24,15 @@ impl Replicated {
     }
 }
 
+/// How many members a node reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attendance {
+    /// The live members, including this node.
+    pub alive: usize,
+    /// All members.
+    pub members: usize,
+}
+
 /// A notice to all cores; their order matters.
 #[derive(Clone, Debug)]
 pub enum GovernorNotice {
@@ -48,6 +57,8 @@ pub enum GovernorNotice {
     /// Others have taken this node's place and have all that it holds, which may have been deleted since: it is to
     /// be dropped. [`GovernorNotice::Flushed`] follows.
     Redundant,
+    /// A majority, or a write quorum of some keys, is dead; `None` when that has ended.
+    Shortfall(Option<Attendance>),
     /// This is to be saved with the node's data.
     Vouched(Arc<Provenance>),
     /// Everything up to this is flushed.

@@ -18,6 +18,7 @@
 //! facts    version u16 | cluster u64 | parameters u64 | keyed u8 | id, short | boot u64
 //!          | core u16 | core count u16 | hash seed u64 | frame bytes max u32
 //!          | client address | shard port base u16 | Redis cluster port u16 | to u64 | to core u16 | pass u64
+//!          from version 18: | affiliation u8 | cluster id u64
 //! ```
 //!
 //! Without a key no side proves its identity. But gossip gives each member a cookie, at the address
@@ -38,6 +39,7 @@ use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
+use super::affiliation::Affiliation;
 use super::frame::{BODY_BYTES_MAX, Opener, Sealer};
 use super::identity::{Boot, NodeKey};
 use super::keys::{AuthKey, Keyring};
@@ -81,6 +83,8 @@ pub struct Party {
     pub clients: ClientEndpoint,
     /// The link version that it proposes when it dials, and the highest that it accepts.
     pub link_version: u16,
+    /// Its cluster.
+    pub affiliation: Affiliation,
     /// What both must have in common.
     pub terms: Terms,
     /// The cluster's key.
@@ -113,10 +117,12 @@ pub enum HandshakeRefusal {
     Order = 9,
     /// It is no live member according to gossip, or does not present that member's cookie.
     Unknown = 10,
+    /// Its cluster was bootstrapped separately.
+    ClusterId = 11,
 }
 
 impl HandshakeRefusal {
-    const ALL: [HandshakeRefusal; 10] = [
+    const ALL: [HandshakeRefusal; 11] = [
         HandshakeRefusal::Cluster,
         HandshakeRefusal::Parameters,
         HandshakeRefusal::Key,
@@ -127,6 +133,7 @@ impl HandshakeRefusal {
         HandshakeRefusal::Core,
         HandshakeRefusal::Order,
         HandshakeRefusal::Unknown,
+        HandshakeRefusal::ClusterId,
     ];
 
     /// The reason for the log, about the refused node.
@@ -138,6 +145,7 @@ impl HandshakeRefusal {
             HandshakeRefusal::Replay => "its handshake was replayed",
             HandshakeRefusal::NotListed => membership::GossipRefusal::NotListed.sentence(),
             HandshakeRefusal::Version => membership::GossipRefusal::Version.sentence(),
+            HandshakeRefusal::ClusterId => membership::GossipRefusal::ClusterId.sentence(),
             HandshakeRefusal::Node => "it is not the node that was dialled",
             HandshakeRefusal::Core => "it requested a core that does not exist",
             HandshakeRefusal::Order => {
@@ -429,6 +437,9 @@ impl Handshake {
             None if other.keyed != self.party.key.is_some() => HandshakeRefusal::Key,
             None if !listed.as_ref().is_none_or(|ids| ids.iter().any(|id| **id == *other.id)) => {
                 HandshakeRefusal::NotListed
+            }
+            None if self.party.affiliation.excludes(other.affiliation) => {
+                HandshakeRefusal::ClusterId
             }
             None => return Ok(()),
         };

@@ -7,6 +7,7 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+pub mod affiliation;
 pub mod amendment;
 pub mod breaker;
 pub mod coordinator;

@@ -43,6 +43,7 @@ use super::identity::{Boot, IDENTITY_BYTES_MAX, Identity, IdentityCodec, NodeKey
 use super::keys::{Keyring, TAG_BYTES};
 use ringlane_types::time::Instant;
 
+mod admission;
 mod contacts;
 mod datagrams;
 mod envelope;
@@ -56,9 +57,11 @@ mod tests;
 mod trailer;
 mod update_filter;
 
+use admission::Admission;
 use contacts::{Contacts, Secret};
 use datagrams::Datagrams;
 use envelope::Envelope;
+pub(crate) use event::FORGET_AFTER;
 use event::swim;
 pub use event::{Health, MembershipEffect, MembershipEvent, MembershipSettings};
 use suspicion::Suspicions;
@@ -106,6 +109,7 @@ pub struct Membership {
     join_at: Option<Instant>,
     suspicions: Suspicions,
     datagrams: Datagrams,
+    admission: Admission,
     /// When members were last asked whether another process has replaced this node.
     id_verified_at: Option<Instant>,
     /// Since when this node has only heard that it was replaced.
@@ -148,6 +152,7 @@ impl Membership {
             join_at: None,
             suspicions: Suspicions::default(),
             datagrams: Datagrams { envelope, contacts: Contacts::default() },
+            admission: Admission::default(),
             id_verified_at: None,
             id_in_use_since: None,
             probe_period: settings.probe_period,

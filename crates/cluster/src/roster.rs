@@ -118,7 +118,7 @@ pub struct Roster {
     pub epoch: u64,
     /// Digest of the previous roster; a random number for the first.
     pub parent: u64,
-    /// A random number of the first founding. A cluster that is founded anew with its data keeps it.
+    /// The cluster id: a random number of the first bootstrap, which is stored with the data.
     pub lineage: u64,
     /// The quorums in effect.
     pub quorums: AgreedQuorums,
@@ -177,6 +177,11 @@ impl Roster {
             matches!(member.data, MemberData::Restored(_))
                 && before.map_or(self.epoch == 1, |before| !before.has(member.key, member.boot))
         })
+    }
+
+    /// Whether this is the first roster of a cluster that one node bootstrapped without data.
+    pub(crate) fn is_initial(&self) -> bool {
+        self.epoch == 1 && self.restored_after(None).next().is_none()
     }
 
     /// The members, sorted by id.
@@ -312,7 +317,19 @@ impl Roster {
     ///
     /// Of two foundings with old data that name the same node, the smaller wins: the larger has not reached that node,
     /// and so has never been able to answer.
+    ///
+    /// Before both rules, the history with the later boots wins: a majority that restarts counts
+    /// epochs from 1 again, while a minority that is cut off keeps its old roster.
     pub fn supersedes(&self, other: &Roster) -> bool {
+        // Both sides must apply the same rule, and version 17 lacks this one.
+        if self.lineage == other.lineage && self.link_version.max(other.link_version) > VERSION_MIN
+        {
+            let compare = |it: &RosterMember| Some(it.boot.cmp(&other.member(it.key)?.boot) as i32);
+            let lead: i32 = self.members.iter().filter_map(compare).sum();
+            if lead != 0 {
+                return lead > 0;
+            }
+        }
         let names = |it: &RosterMember| other.restored_after(None).any(|their| their.key == it.key);
         if self.members.len() != other.members.len() && self.restored_after(None).any(names) {
             return self.members.len() < other.members.len();

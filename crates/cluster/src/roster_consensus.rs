@@ -9,7 +9,8 @@
 //!
 //! A cluster that permanently lost the majority of its members could never decide again. Then, and
 //! only then, the remaining members decide among themselves, without the members they consider gone
-//! ([`Instance::without`]). Two parts of a cluster may do so separately; when two histories meet,
+//! ([`Instance::without`]). The governor allows that to a minority only if the cluster is neither
+//! strict nor persistent, or if the operator insists. When two histories meet,
 //! the one that [supersedes](Roster::supersedes) the other wins and the other's nodes rejoin.
 //!
 //! Refused: a leader with a log (there are only a few decisions per day), and merging rings (two

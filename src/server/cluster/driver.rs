@@ -115,6 +115,7 @@ impl ClusterDriver {
             frame_bytes_max: frame_bytes_max(&node.config, config),
             clients: node.config.client_endpoint_at(Some(advertised)),
             link_version: VERSION,
+            affiliation: Default::default(),
             terms: config.terms(),
             key: config.key.clone().map(Into::into),
             listed: config.listed(),
@@ -217,7 +218,8 @@ impl ClusterDriver {
     }
 
     fn party(&self) -> Arc<Party> {
-        self.party.borrow().clone()
+        let affiliation = self.state.borrow().governor.affiliation();
+        Arc::new(Party { affiliation, ..Party::clone(&self.party.borrow()) })
     }
 
     /// Passes an event to the governor and performs its effects.
@@ -383,10 +385,10 @@ impl ClusterDriver {
     /// Performs the handshake with an incoming connection from `host`.
     async fn answer(self: Rc<Self>, stream: TcpStream, host: IpAddr) {
         let party = self.party();
-        // A peer with the key is trusted. Without a key, only membership can be checked.
+        // The key is not enough, because several clusters may share it.
         let admits = |caller: Caller| {
             let Caller { node, boot, pass } = caller;
-            party.key.is_some() || self.state.borrow().governor.admits_link(node, boot, pass)
+            self.state.borrow().governor.admits_link(node, boot, pass)
         };
         let outcome = handshake_io::answer(party.clone(), stream, admits).await;
         match self.answering.borrow_mut().entry(host) {

@@ -31,6 +31,7 @@ fn sessions(boot: u64, frame_bytes_max: u32) -> [Box<LinkSession>; 2] {
             frame_bytes_max,
             clients: ClientEndpoint::default(),
             link_version: VERSION,
+            affiliation: Default::default(),
             terms: Terms::new("test", RingParameters::default(), Replication::default()),
             key: Some(AuthKey::from_file_contents(b"secret").into()),
             listed: None,

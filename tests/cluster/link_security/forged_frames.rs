@@ -59,6 +59,10 @@ impl Outsider {
         // Its boot, its number, what it shows and what it wants to see.
         [1, 1 << 60, 0, 7].into_iter().for_each(|field| bytes.put_u64(field));
         body(&mut bytes);
+        // The trailer of a node without a cluster.
+        [0, VERSION].into_iter().for_each(|field| bytes.put_u16(field));
+        bytes.put(&[0; 9]);
+        bytes.put(b"\xffRLtrai\xff");
         self.sent += bytes.len();
         self.socket.send_to(&bytes, self.to).expect("loopback takes datagrams");
     }
@@ -165,6 +169,7 @@ fn an_outsider_has_no_link_with_a_node_without_a_key() {
         frame_bytes_max: 9 << 20,
         clients: ClientEndpoint::default(),
         link_version: VERSION,
+        affiliation: Default::default(),
         terms: ClusterConfig::new(node.cluster_address()).terms(),
         key: None,
         listed: None,

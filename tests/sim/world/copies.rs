@@ -219,7 +219,18 @@ impl World {
 
     /// What node `at` answers, as soon as it is no error.
     pub(super) fn seek(&mut self, at: usize, number: u32, kind: Kind) -> Result<Answer, String> {
-        for _ in 0..TRIES {
+        self.seek_up_to(TRIES, at, number, kind)
+    }
+
+    /// The same with at most so many tries.
+    pub(super) fn seek_up_to(
+        &mut self,
+        tries: u32,
+        at: usize,
+        number: u32,
+        kind: Kind,
+    ) -> Result<Answer, String> {
+        for _ in 0..tries {
             if !self.nodes[at].running {
                 break;
             }

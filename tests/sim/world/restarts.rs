@@ -160,6 +160,14 @@ impl World {
                 world.lose_tombstones();
                 let later = world.now.after(Duration::from_secs(20));
                 world.change_marks(0, |it| (it.lineage, it.current_until) = (0, later));
+                // The node keeps another cluster's data, and joins once an operator has removed it.
+                world.start_node(0);
+                world.pass(Duration::from_secs(8))?;
+                if world.nodes[0].view.is_some() {
+                    return Err("n0 has joined with the data of another cluster".into());
+                }
+                world.end(0);
+                world.nodes[0].cores.iter_mut().for_each(|core| core.store.clear());
             }
             _ => {}
         }

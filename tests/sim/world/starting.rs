@@ -1,6 +1,6 @@
 //! What a node is started with.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,10 +19,20 @@ use crate::clocks::Clocks;
 use crate::node::{Node, Parts};
 use crate::options::Sabotage;
 
+/// Settings in which a scenario differs from one cluster at fixed addresses.
+#[derive(Default)]
+pub(super) struct Deployment {
+    pub forget_after: Option<Duration>,
+    /// The last byte of a node's address, by node.
+    pub hosts: BTreeMap<usize, u8>,
+    /// The hosts in a node's `--join`, by node.
+    pub joins: BTreeMap<usize, Vec<u8>>,
+}
+
 impl World {
     /// Starts a process as node `at`, which is a new one or has ended.
     pub(super) fn start_node(&mut self, at: usize) {
-        let number = at as u8 + 1;
+        let number = self.deployment.hosts.get(&at).copied().unwrap_or(at as u8 + 1);
         let address = |number: u8| SocketAddr::new([10, 0, 0, number].into(), 7946);
         let replication = self.options.replication;
         let ring = RingParameters {
@@ -31,8 +41,8 @@ impl World {
             replicas: replication.replicas(),
         };
         let mut membership = MembershipSettings::new(Terms::new("sim", ring, replication));
-        membership.join = (1..=self.options.nodes as u8).map(address).collect();
-        membership.forget_after = Duration::from_secs(3600);
+        membership.join = self.join_of(at).into_iter().map(address).collect();
+        membership.forget_after = self.deployment.forget_after.unwrap_or(Duration::from_secs(3600));
         let skew = self.options.skew_max;
         let skew = if skew == 0 { 0 } else { self.random.random_range(-skew..=skew) };
         // A restart has a later boot even on a clock that is behind: see `Boot`.
@@ -90,6 +100,11 @@ impl World {
         self.tell(at, GovernorEvent::Start);
     }
 
+    fn join_of(&self, at: usize) -> Vec<u8> {
+        let all = || (1..=self.options.nodes as u8).collect();
+        self.deployment.joins.get(&at).cloned().unwrap_or_else(all)
+    }
+
     fn zone_of(&self, at: usize) -> Box<str> {
         let is_told = self.options.sabotage != Some(Sabotage::HideZones);
         let zone = at.checked_rem(self.options.zones).filter(|_| is_told);
@@ -114,6 +129,7 @@ impl World {
             // A short history, so that replicas fall behind it.
             settings.operation_bytes_max = if self.options.lies { 128 << 10 } else { 64 << 20 };
         }
+        settings.forget_after = self.deployment.forget_after.unwrap_or(settings.forget_after);
         settings.slice_work = self.options.slice_work.unwrap_or(settings.slice_work);
         if !self.options.keeps_hints {
             settings.hints.bytes_max = 0;

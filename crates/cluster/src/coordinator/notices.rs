@@ -33,6 +33,7 @@ impl Coordinator {
             GovernorNotice::Swept(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
                     turn.store.hold_tombstones(None);
+                    self.topology.minority.since = None;
                 }
             }
             GovernorNotice::Rebalanced(epoch) => {
@@ -42,6 +43,10 @@ impl Coordinator {
                 }
             }
             GovernorNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
+            GovernorNotice::Shortfall(shortfall) => {
+                self.topology.minority.update(shortfall, self.settings.replication, turn.now);
+                turn.store.hold_tombstones(self.topology.minority.since);
+            }
             GovernorNotice::Redundant => {
                 self.settle_hold(turn);
                 self.drop_intents(turn);
@@ -66,7 +71,7 @@ impl Coordinator {
         self.lose_track(None, turn.effects);
         // Former holders of a range hear of no more deletions, and are copied from for as long as it takes. So is
         // the data that a member has brought.
-        turn.store.hold_tombstones(Some(turn.now));
+        turn.store.hold_tombstones(self.topology.minority.since.or(Some(turn.now)));
         self.expect_old_data(&view, turn);
         let Self { topology, .. } = self;
         let member = view.roster().member(topology.me);

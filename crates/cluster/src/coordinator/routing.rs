@@ -115,6 +115,12 @@ impl Coordinator {
         if present < writes as usize {
             return Step::End(Ending::Short { needed: writes, reached: present as u8 });
         }
+        // A client that asks for less than the write quorum has waived the guarantee.
+        if let Some(refusal) = self.topology.minority.write_refusal
+            && usize::from(writes) >= replication.copies_at_least()
+        {
+            return Step::End(refusal);
+        }
         let several = replication.replicas() > 1;
         if several && (kind == Kind::Change || !replication.writes_meet()) {
             let mut needed = reads.max(replication.read_quorum());

@@ -9,6 +9,7 @@ use super::super::peers::Peers;
 use super::super::quorum::Replication;
 use super::super::roster::MemberData;
 use super::super::view::{Placement, RangeTransfer, View};
+use super::minority::Minority;
 use super::{HISTORY_MAX, Members};
 use ringlane_ring::Point;
 use ringlane_types::key::{Databases, Key};
@@ -32,6 +33,7 @@ pub(super) struct Topology {
     pub placement: Option<Placement>,
     /// Whether this boot is on the roster in effect.
     pub is_member: bool,
+    pub minority: Minority,
     /// The latest views; the last one is in effect.
     history: VecDeque<Arc<View>>,
     pub peers: Peers,
@@ -65,6 +67,7 @@ impl Topology {
             pinned: settings.pinned,
             placement: None,
             is_member: false,
+            minority: Minority::default(),
             history: VecDeque::new(),
             peers,
             reach: HashMap::with_hasher(hasher),
@@ -74,7 +77,8 @@ impl Topology {
     /// The same links and peers, seen by the next `boot` of this node, which has no view.
     pub(super) fn restarted(self, boot: Boot) -> Self {
         assert!(boot > self.boot, "boots only grow");
-        Self { boot, placement: None, is_member: false, history: VecDeque::new(), ..self }
+        let (history, minority) = Default::default();
+        Self { boot, placement: None, is_member: false, history, minority, ..self }
     }
 
     /// The view in effect.

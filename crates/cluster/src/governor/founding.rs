@@ -16,6 +16,10 @@ use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
 use ringlane_types::time::Instant;
 
+/// The operator's way out, for messages that name missing nodes.
+pub(super) const REMEDY: &str =
+    "if they are lost for good, run `ringlane cluster forget --force` for each on every live node";
+
 /// The first of the nodes that name each other in `--join` waits this long for missing ones.
 const FOUND_AFTER: Duration = Duration::from_secs(3);
 /// The others wait this long for the ones before them and for missing ones.
@@ -74,7 +78,8 @@ impl fmt::Display for Obstacle {
                 if missing.is_empty() { "more nodes".into() } else { missing.join(", ") }
             ),
             Obstacle::Unreturned(nodes) => {
-                write!(text, "waiting for {}, which held data of this cluster", nodes.join(", "))
+                let nodes = nodes.join(", ");
+                write!(text, "waiting for {nodes}, which held data of this cluster: {REMEDY}")
             }
             Obstacle::ClockBehind(id) => {
                 write!(text, "the data of {id} is far ahead of this node's clock: check NTP")
@@ -105,11 +110,9 @@ impl Governor {
             return;
         }
         let Some(mut founding) = self.founding.take() else { return };
-        founding.obstacle = self.obstacle(now, founding.started).or_else(|| {
-            let awaited = self.awaited_members(now, founding.started);
-            let unreturned = (!awaited.is_empty()).then_some(Obstacle::Unreturned(awaited));
-            unreturned.or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard))
-        });
+        founding.obstacle = self
+            .obstacle(now, founding.started)
+            .or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard));
         let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
         founding.obstacle = founding.obstacle.or_else(clock_behind);
         if founding.obstacle.is_some() {
@@ -169,9 +172,19 @@ impl Governor {
                 Some(false) => {}
                 Some(true) if *alive => return Some(Obstacle::Joining(id())),
                 None if *alive => return Some(Obstacle::Unheard(id())),
+                _ if self.majority.abandoned.contains(key) => {}
                 _ if now.since(*since) < forget_after => return Some(Obstacle::Away(id())),
                 _ => {}
             }
+        }
+        let awaited = self.awaited_members(now, started);
+        if !awaited.is_empty() {
+            return Some(Obstacle::Unreturned(awaited));
+        }
+        let witnesses = self.heritage(now).map_or(0, |heritage| heritage.witnesses.len());
+        if witnesses > 0 && !self.majority.abandoned.is_empty() {
+            // The lost nodes are probably still in `--join`.
+            return None;
         }
         let own = self.identity().gossip;
         let mut listed = self.join_addresses();
@@ -195,11 +208,12 @@ impl Governor {
         // which it is cut off. If most of those listed are here, that cluster has ended. So it is
         // with any list if data must not be lost: as dead nodes are replaced, more of them may have
         // been restarted than a write quorum has.
-        let most = 2 * missing.len() < listed.len() + self.unresolved_names().count();
-        let enough = most || names_itself && !self.settings.replication.is_strict();
+        let count = listed.len() + self.unresolved_names().count();
+        let most = 2 * missing.len() < count || 2 * witnesses > count;
+        // Those that are missing may bring data, which a new cluster would refuse.
+        let may_outdate = self.settings.keeps_data && witnesses == 0;
+        let enough = most || names_itself && !self.settings.replication.is_strict() && !may_outdate;
         let patience = if listed[0] == own { FOUND_AFTER } else { FOUND_LATE_AFTER };
-        // Those that are missing may bring data, and would have to drop it in a new cluster.
-        let may_outdate = self.settings.keeps_data && self.heritage(now).is_none();
         let patience = if may_outdate { patience + refounding::PATIENCE } else { patience };
         (!enough || now.since(started) < patience).then_some(Obstacle::Missing(missing))
     }
@@ -222,10 +236,11 @@ impl Governor {
     /// had them, the guarantee no longer applies. Fewer may have been restarted and cut off, and would
     /// answer with misses.
     fn founders_needed(&self) -> usize {
-        let own = self.identity().gossip;
-        let others = self.join_addresses().iter().any(|address| *address != own);
-        let alone = !others && self.unresolved_names().next().is_none();
         let replication = self.settings.replication;
-        if alone || !replication.is_strict() { 1 } else { replication.write_quorum().into() }
+        if self.names_nobody() || !replication.is_strict() {
+            1
+        } else {
+            replication.write_quorum().into()
+        }
     }
 }

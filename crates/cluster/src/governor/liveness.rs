@@ -23,6 +23,8 @@ impl Governor {
         effects: &mut Vec<GovernorEffect>,
     ) {
         let mut outcome = Vec::new();
+        let version = self.roster().map(|roster| roster.link_version());
+        self.membership.affiliate(self.affiliation(), version);
         self.membership.handle(event, now, &mut outcome);
         for effect in outcome {
             match effect {
@@ -56,6 +58,7 @@ impl Governor {
         let Identity { key: node, boot, link: address, .. } = identity;
         assert!(node != self.identity().key, "a node is no other node to itself");
         self.link_loss_probes.end(node);
+        self.majority.abandoned.remove(&node);
         if let Some(former) = self.known.get(&node)
             && former.identity.boot != boot
         {

@@ -17,6 +17,12 @@ impl Governor {
         self.join_names.keys().map(String::as_str)
     }
 
+    /// Whether `--join` names no other node.
+    pub(super) fn names_nobody(&self) -> bool {
+        self.join_addresses().iter().all(|address| *address == self.identity().gossip)
+            && self.unresolved_names().next().is_none()
+    }
+
     /// Names without an address.
     pub(super) fn unresolved_names(&self) -> impl Iterator<Item = String> {
         let unresolved = self.join_names.iter().filter(|(_, addresses)| addresses.is_empty());

@@ -82,6 +82,11 @@ impl Rebalancing {
         Self { cores, others, announced: 0, sweep: Sweep::Waiting, joined: None }
     }
 
+    /// Makes the cores sweep again, which ends their hold on tombstones.
+    pub(super) fn repeat_sweep(&mut self) {
+        self.sweep = Sweep::Waiting;
+    }
+
     /// This node is in the roster of `epoch`.
     pub(super) fn note_membership(&mut self, epoch: u64) {
         self.joined.get_or_insert(epoch);

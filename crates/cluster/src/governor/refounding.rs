@@ -1,15 +1,18 @@
 //! A cluster that has been stopped as a whole is founded anew, with the data that its nodes bring.
 //!
-//! The newest data names the former members. A strict cluster waits for so many of them that every acknowledged write
+//! The newest data names the former members, and a majority of them must return with data.
+//! A strict cluster also waits for so many of them that every acknowledged write
 //! is among their data. All whose data is fit are on the first roster together, and copy their ranges from each other
 //! before they answer for a key, so it does not matter which of them held it last. Others join as any node that returns.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Governor, Known, ROUND_PERIOD};
+use super::{Governor, Known, ROUND_PERIOD, SteeringRefusal};
 use crate::flushed::Flushed;
+use crate::identity::NodeKey;
 use crate::membership::JOIN_PERIOD;
 use crate::provenance::Provenance;
 use crate::roster::{MemberData, RosterMember};
@@ -30,6 +33,10 @@ pub(super) struct Heritage {
     pub founders: Vec<RosterMember>,
     /// The former members whose data is not among that.
     lacking: Vec<Arc<str>>,
+    /// The nodes that have data of this cluster, fit or not.
+    pub witnesses: Vec<NodeKey>,
+    /// The member lists that may be the latest: that of the newest data, and its subsets.
+    memberships: Vec<Vec<Arc<str>>>,
 }
 
 impl Heritage {
@@ -39,6 +46,10 @@ impl Heritage {
         let rank = |data: &&Provenance| Reverse((count(data.lineage), data.current_until));
         let newest = brought.iter().map(|(_, data)| *data).min_by_key(rank)?;
         brought.retain(|(_, data)| data.lineage == newest.lineage);
+        let witnesses = brought.iter().map(|(member, _)| member.key).collect();
+        let mut memberships = Vec::from_iter(brought.iter().map(|(_, data)| data.members.clone()));
+        memberships.dedup();
+        memberships.retain(|ids| ids.iter().all(|id| newest.members.binary_search(id).is_ok()));
         // A node that was cut off has lost no tombstones of that time: it never had them.
         let horizons = brought.iter().map(|(_, data)| data.horizon.min(data.current_until));
         let (horizon, mut flushed) = (horizons.max()?, Flushed::NOTHING);
@@ -53,7 +64,15 @@ impl Heritage {
             ..(*member).clone()
         };
         let founders = brought.iter().map(founder).collect();
-        Some(Self { lineage: newest.lineage, horizon, flushed, founders, lacking })
+        Some(Self {
+            lineage: newest.lineage,
+            horizon,
+            flushed,
+            founders,
+            lacking,
+            witnesses,
+            memberships,
+        })
     }
 }
 
@@ -80,15 +99,43 @@ impl Governor {
 
     /// The former members that are waited for, by a node that was `started` then.
     pub(super) fn awaited_members(&self, now: Instant, started: Instant) -> Vec<String> {
-        let Some(Heritage { lacking, .. }) = self.heritage(now) else { return Vec::new() };
-        let replication = self.settings.replication;
-        let is_needed = replication.is_strict() && lacking.len() >= replication.copies_at_least();
-        let patience = if is_needed { self.settings.membership.forget_after } else { PATIENCE };
-        let is_away = |id: &&Arc<str>| {
-            **id != self.identity().id && self.living().all(|known| known.identity.id != **id)
+        let Some(Heritage { lacking, witnesses, memberships, .. }) = self.heritage(now) else {
+            return Vec::new();
         };
-        let away = lacking.iter().filter(is_away).filter(|_| now.since(started) < patience);
-        away.map(|id| id.to_string()).collect()
+        let missing = |ids: &Vec<_>| self.missing_for_majority(ids, |key| witnesses.contains(&key));
+        let mut awaited = BTreeSet::from_iter(memberships.iter().flat_map(missing));
+        let replication = self.settings.replication;
+        let patience =
+            match replication.is_strict() && lacking.len() >= replication.copies_at_least() {
+                true if self.gives_up_on_holders() => self.settings.membership.forget_after,
+                true => Duration::MAX,
+                false => PATIENCE,
+            };
+        if now.since(started) < patience {
+            awaited.extend(lacking.into_iter().filter(|id| self.is_missing(NodeKey::of(id))));
+        }
+        awaited.iter().map(|id| id.to_string()).collect()
+    }
+
+    /// Checks that the operator may declare `node` lost while this node waits to bootstrap.
+    pub(super) fn abandonable(
+        &self,
+        node: NodeKey,
+        is_forced: bool,
+    ) -> Result<NodeKey, SteeringRefusal> {
+        let others = self.returning.others.values().map(|(_, data)| data);
+        let mut ids = others.chain(&self.vouching.provenance).flat_map(|it| &it.members).peekable();
+        if ids.peek().is_none() {
+            Err(SteeringRefusal::NoCluster)
+        } else if !ids.any(|id| NodeKey::of(id) == node) {
+            Err(SteeringRefusal::NotAMember)
+        } else if !self.is_missing(node) && !self.majority.abandoned.contains(&node) {
+            Err(SteeringRefusal::IsAlive)
+        } else if is_forced {
+            Ok(node)
+        } else {
+            Err(SteeringRefusal::MayHoldOnlyCopies)
+        }
     }
 }
 

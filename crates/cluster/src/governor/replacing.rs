@@ -13,17 +13,6 @@ use crate::roster::{RosterChange, RosterMember};
 use ringlane_types::time::Instant;
 
 impl Governor {
-    /// Notes whether this node reaches a majority of the members.
-    pub(super) fn note_majority(&mut self, now: Instant) {
-        let is_reached = |member: &&RosterMember| {
-            member.key == self.identity().key || self.is_boot_alive(member)
-        };
-        let members = self.roster().map_or(&[][..], |roster| roster.members());
-        if members.iter().filter(is_reached).count() <= members.len() / 2 {
-            self.majority_since = now;
-        }
-    }
-
     /// The members that have been dead for so long that their copies are to be made again, as long
     /// as there are enough others to hold them.
     pub(super) fn replacements(&self, now: Instant) -> Vec<RosterChange> {
@@ -39,7 +28,10 @@ impl Governor {
         };
         let placed = || roster.members().iter().filter(|member| !member.is_replaced());
         let alive = placed().count() - placed().filter(is_dead).count();
-        if !replication.replaces_dead() || alive < replication.replicas() as usize {
+        if !replication.replaces_dead()
+            || alive < replication.replicas() as usize
+            || self.awaits_dead_holders()
+        {
             return Vec::new();
         }
         let is_due = |member: &&RosterMember| {

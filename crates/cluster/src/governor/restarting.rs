@@ -33,6 +33,7 @@ impl Governor {
         let alive = self.known.values().filter(|known| known.alive);
         settings.join.extend(alive.map(|known| known.identity.gossip));
         self.membership = Membership::new(identity, &settings, self.seed.random());
+        self.membership.follow(self.affiliation(), now);
         self.consensus = RosterConsensus::new(old.key, boot, self.seed.random());
         for (node, known) in std::mem::take(&mut self.known) {
             liveness::unlink(node, &known.identity, effects);
@@ -43,7 +44,7 @@ impl Governor {
         self.rebalancing = Rebalancing::new(self.settings.core_count);
         self.founding = None;
         self.standing = Standing::New;
-        (self.returning, self.vouching) = Default::default();
+        (self.returning, self.vouching, self.majority) = Default::default();
         effects.push(GovernorEffect::Notice(GovernorNotice::RestartedEmpty(boot)));
         effects.push(GovernorEffect::Notice(GovernorNotice::Flushed(self.flushed)));
         self.gossip(MembershipEvent::Start, now, effects);

@@ -1,7 +1,7 @@
 //! A node that starts with data of an earlier process: whether it may keep it.
 //!
 //! It asks to join only when a member has told it the cluster's lineage and horizon, and drops the data first if it is
-//! of another cluster or older than the horizon. Its entry on the roster says how old it is, and it copies its ranges like
+//! older than the horizon. Its entry on the roster says how old it is, and it copies its ranges like
 //! any new boot: newer values and tombstones then beat what it has brought, before it answers for a key. Tombstones do
 //! not expire meanwhile. If they are lost all the same, the others send it nothing more, and it starts again without data.
 //!
@@ -15,6 +15,7 @@ use super::outdated::UNNOTICED_MAX;
 use super::{Governor, GovernorEffect};
 use crate::governor_notice::GovernorNotice;
 use crate::identity::NodeKey;
+use crate::membership::GossipRefusal;
 use crate::message::NodeMessage;
 use crate::provenance::Provenance;
 use crate::roster::{MemberData, Roster, RosterMember};
@@ -126,13 +127,16 @@ impl Governor {
         if is_ahead || self.roster().is_some_and(|roster| roster.lineage != lineage) {
             return;
         }
+        if self.affiliation().id().is_some_and(|id| id != lineage) {
+            // Only a node of link version 17 gets this far.
+            let text = format!("not joining a node: {}", GossipRefusal::ClusterId.sentence());
+            return log(effects, true, lineage, text);
+        }
         self.vouching.horizon = self.vouching.horizon.max(horizon);
         let unjudged = self.vouching.provenance.as_ref().filter(|_| self.returning.is_unjudged());
         let Some(provenance) = unjudged else { return };
         let since = provenance.current_until.before(UNNOTICED_MAX);
-        if provenance.lineage != lineage {
-            self.refuse_data("it belongs to another cluster", effects);
-        } else if since < self.vouching.horizon {
+        if since < self.vouching.horizon {
             let age = now.since(provenance.current_until).as_secs();
             let why = format!(
                 "it is {age} s old, and the other nodes lack tombstones for some later deletions"

@@ -95,8 +95,8 @@ impl Governor {
     /// # Errors
     /// Why not. `is_forced` overrules what the operator may judge.
     pub fn forgettable(&self, id: &str, is_forced: bool) -> Result<NodeKey, SteeringRefusal> {
-        let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
         let key = NodeKey::of(id);
+        let Some(roster) = self.roster() else { return self.abandonable(key, is_forced) };
         let member = roster.member(key).ok_or(SteeringRefusal::NotAMember)?;
         if self.is_alive(member) {
             return Err(SteeringRefusal::IsAlive);
@@ -198,12 +198,17 @@ impl Governor {
         now: Instant,
         effects: &mut Vec<GovernorEffect>,
     ) {
+        if self.roster().is_none() && self.abandonable(node, true).is_ok() {
+            self.majority.abandoned.insert(node);
+            return self.round(now, effects);
+        }
         let Some(member) = self.roster().and_then(|roster| roster.member(node)) else { return };
         if self.is_alive(member) {
             return;
         }
         // After a restart this node may never have heard of it.
         let identity = Identity::new(&member.id, member.boot, member.gossip, member.link);
+        self.majority.abandoned.insert(node);
         self.remember(node, Known { identity, alive: false, since: Instant::default() });
         self.round(now, effects);
     }

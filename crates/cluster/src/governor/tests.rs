@@ -6,6 +6,7 @@ use crate::membership::Health;
 use crate::version::Version;
 use ringlane_types::key::{Database, Databases};
 
+mod identity;
 mod steering;
 mod upgrading;
 

@@ -29,10 +29,8 @@ impl Governor {
     pub(super) fn upgrade(&self) -> Option<RosterChange> {
         let highest = self.settings.membership.link_version;
         let roster = self.roster().filter(|roster| roster.link_version() < highest)?;
-        let is_present =
-            |it: &RosterMember| it.key == self.identity().key || self.is_boot_alive(it);
         let version = self.common_link_version();
-        (roster.members().iter().all(is_present) && self.is_rebalanced())
+        (roster.members().iter().all(|it| self.is_present(it)) && self.is_rebalanced())
             .then_some(RosterChange::Upgrade { epoch: roster.epoch, version })
     }
 }

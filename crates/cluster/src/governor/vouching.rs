@@ -42,7 +42,8 @@ impl Governor {
         let Some(roster) = self.roster().filter(|_| self.is_in_roster()).cloned() else { return };
         // What this process has loaded or copied began a new life here.
         let aged = now.before(self.settings.hint_age + UNNOTICED_MAX);
-        if !self.vouching.holds_tombstones && aged.as_millis() >= self.identity().boot.0 {
+        let holds = self.vouching.holds_tombstones || now < self.majority.holds_horizon_until;
+        if !holds && aged.as_millis() >= self.identity().boot.0 {
             self.vouching.horizon = self.vouching.horizon.max(aged);
         }
         // Not before: it would outdate the data that it is about.

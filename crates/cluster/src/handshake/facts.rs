@@ -3,8 +3,9 @@
 use core::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use super::super::affiliation::Affiliation;
 use super::super::identity::{Boot, NodeKey};
-use super::super::link::{ClientEndpoint, NODE_CORE, Peer};
+use super::super::link::{ClientEndpoint, NODE_CORE, Peer, VERSION_MIN};
 use super::super::membership::Terms;
 use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, noise};
 use ringlane_ring::NODE_ID_BYTES_MAX;
@@ -15,7 +16,7 @@ const CORES_MAX: u16 = 1024;
 
 /// Longest facts: see the head of this module.
 const FACTS_BYTES_MAX: usize =
-    2 + 16 + 1 + 1 + NODE_ID_BYTES_MAX + 8 + 2 + 2 + 8 + 4 + 19 + 2 + 2 + 8 + 2 + 8;
+    2 + 16 + 1 + 1 + NODE_ID_BYTES_MAX + 8 + 2 + 2 + 8 + 4 + 19 + 2 + 2 + 8 + 2 + 8 + 9;
 
 const _: () = {
     assert!(
@@ -41,6 +42,7 @@ pub(super) struct PeerHello {
     pub to: NodeKey,
     pub to_core: u16,
     pub pass: u64,
+    pub affiliation: Affiliation,
 }
 
 /// Appends what `party` says of itself.
@@ -69,6 +71,9 @@ pub(super) fn write_facts(
     out.put_u64(to.node.0);
     out.put_u16(to.core);
     out.put_u64(pass);
+    if version > VERSION_MIN {
+        party.affiliation.write(out);
+    }
 }
 
 /// What the other side says of itself.
@@ -97,6 +102,10 @@ pub(super) fn read_facts(version: u16, reader: &mut Reader<'_>) -> Result<PeerHe
         to: NodeKey(reader.u64()?),
         to_core: reader.u16()?,
         pass: reader.u64()?,
+        affiliation: match version {
+            VERSION_MIN => Affiliation::None,
+            _ => Affiliation::read(reader)?,
+        },
     };
     if !(1..=CORES_MAX).contains(&other.core_count)
         || (other.core != NODE_CORE && other.core >= other.core_count)

@@ -29,6 +29,7 @@ fn party(id: &str, key: Option<&[u8]>) -> Party {
         frame_bytes_max: 1 << 20,
         clients: clients(),
         link_version: VERSION,
+        affiliation: Default::default(),
         terms: terms("test"),
         key: key.map(|key| AuthKey::from_file_contents(key).into()),
         listed: None,
@@ -341,5 +342,19 @@ fn the_acceptor_replies_in_the_proposed_version() {
         let met = meet(&parties);
         assert_eq!(met.failures, [None, None]);
         assert_eq!(met.said[1][0][HEAD_BYTES..][..2], version.to_le_bytes());
+    }
+}
+
+#[test]
+fn nodes_with_different_cluster_ids_are_refused() {
+    let mut parties = pair(Some(b"secret"));
+    parties[0].affiliation = Affiliation::Permanent(1);
+    for admitted in [Affiliation::None, Affiliation::Provisional(2), Affiliation::Permanent(1)] {
+        parties[1].affiliation = admitted;
+        assert_eq!(meet(&parties).failures, [None, None]);
+    }
+    for refused in [Affiliation::Disposable(2), Affiliation::Permanent(2)] {
+        parties[1].affiliation = refused;
+        assert_refused(&meet(&parties), 1, HandshakeRefusal::ClusterId);
     }
 }

@@ -132,7 +132,7 @@ impl Envelope {
             clocks_differ_max: settings.clocks_differ_max,
             senders: HashMap::new(),
             secret,
-            trailer: Trailer { link_version: settings.link_version },
+            trailer: Trailer { link_version: settings.link_version, ..Trailer::ABSENT },
         }
     }
 

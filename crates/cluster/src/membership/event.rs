@@ -16,6 +16,9 @@ use super::{GossipRefusal, Terms};
 /// Longest datagram of foca.
 pub(super) const GOSSIP_BYTES_MAX: usize = 1130;
 
+/// The default of `--forget-after`.
+pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(600);
+
 /// Settings of failure detection.
 #[derive(Clone, Debug)]
 pub struct MembershipSettings {
@@ -49,7 +52,7 @@ impl MembershipSettings {
             key: None,
             probe_period: Duration::from_secs(1),
             missed_max: 3,
-            forget_after: Duration::from_secs(600),
+            forget_after: FORGET_AFTER,
             listed: None,
             join: Vec::new(),
             clocks_differ_max: CLOCKS_DIFFER_MAX,

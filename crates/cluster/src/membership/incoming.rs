@@ -2,6 +2,7 @@
 
 use core::net::SocketAddr;
 
+use super::admission::Rejection;
 use super::contacts::JoinProbe;
 use super::envelope::{self, Head, IdHolder, Kind, Opened};
 use super::event::GOSSIP_BYTES_MAX;
@@ -101,6 +102,26 @@ impl Membership {
         }
     }
 
+    /// Whether a sender that has proved its address is of an admissible cluster.
+    fn hears(
+        &mut self,
+        from: SocketAddr,
+        head: Head,
+        is_named: bool,
+        now: Instant,
+        effects: &mut Vec<MembershipEffect>,
+    ) -> bool {
+        let checked = self.check_sender(head, is_named, now);
+        match checked {
+            Ok(()) => self.follow(head.trailer.affiliation, now),
+            Err(Rejection::Uninvited) => {}
+            Err(Rejection::Refused(reason)) => {
+                effects.push(MembershipEffect::Refused { from, reason })
+            }
+        }
+        checked.is_ok()
+    }
+
     fn on_gossip(
         &mut self,
         head: Head,
@@ -121,6 +142,12 @@ impl Membership {
         if !self.admits(&source) || !self.accepts_from(&source) {
             return Ok(());
         }
+        let mut gossip = Gossip::read(body).ok_or(CodecError::Unknown)?;
+        let is_named =
+            self.names(&source, source.gossip) || self.is_reclaimed_as(&gossip.header.dst, now);
+        if !self.hears(source.gossip, head, is_named, now, effects) {
+            return Ok(());
+        }
         self.datagrams.contacts.proved(&source, head.cookie, now);
         self.datagrams.contacts.note_trailer(source.gossip, head.trailer, now);
         if self.was_cut_off_from(source.key, source.boot) {
@@ -129,7 +156,6 @@ impl Membership {
             self.send_join_probe(source.gossip, false, true, now, effects);
             return Ok(());
         }
-        let mut gossip = Gossip::read(body).ok_or(CodecError::Unknown)?;
         let mut ask = Vec::new();
         if self.filter_updates(&mut gossip, now, &mut ask) {
             self.verify_own_id(now);
@@ -172,8 +198,15 @@ impl Membership {
             elsewhere.map(|known| &known.identity)
         };
         let other = other.map(|other| IdHolder { address: other.gossip, boot: other.boot });
+        let refusal = match self.check_sender(head, self.names(&guest, from), now) {
+            Ok(()) => None,
+            Err(Rejection::Uninvited) => return Ok(()),
+            Err(Rejection::Refused(reason)) => Some(reason),
+        };
         let reason = match other {
             _ if !self.admits(&guest) => Some(GossipRefusal::NotListed),
+            // Node ids are unique only within a cluster.
+            _ if refusal.is_some() => refusal,
             Some(_) => Some(GossipRefusal::IdInUse),
             None => None,
         };
@@ -205,6 +238,9 @@ impl Membership {
         let Some(probe) = self.datagrams.contacts.answered(nonce, now) else { return Ok(()) };
         if !self.admits(&host) {
             effects.push(MembershipEffect::Refused { from, reason: GossipRefusal::NotListed });
+            return Ok(());
+        }
+        if !self.hears(from, head, self.names(&host, probe.to), now, effects) {
             return Ok(());
         }
         if host.gossip != probe.to {
@@ -249,7 +285,8 @@ impl Membership {
         effects: &mut Vec<MembershipEffect>,
     ) -> Result<(), CodecError> {
         let address = reader.address()?;
-        if head.shown == self.datagrams.envelope.secret.cookie(address) {
+        let checked = self.check_sender(head, self.join.contains(&address), now);
+        if checked.is_ok() && head.shown == self.datagrams.envelope.secret.cookie(address) {
             self.datagrams.contacts.renewed(address, head.cookie);
             if let Some(gossip) = self.datagrams.contacts.release(address) {
                 self.send_gossip(address, gossip, now, effects);

@@ -70,6 +70,8 @@ pub enum GossipRefusal {
     IdInUse = 6,
     /// It speaks another version.
     Version = 7,
+    /// Its cluster was bootstrapped separately.
+    ClusterId = 8,
 }
 
 impl GossipRefusal {
@@ -85,13 +87,17 @@ impl GossipRefusal {
             GossipRefusal::NotListed => "its node id is not on the static list",
             GossipRefusal::IdInUse => "another process runs under its node id",
             GossipRefusal::Version => "its protocol version differs",
+            GossipRefusal::ClusterId => {
+                "its cluster id differs: to move a node to another cluster, restart it with \
+                 --join and without its data"
+            }
         }
     }
 
     /// The reason with this number on the wire.
     pub(crate) fn from_wire(number: u8) -> Option<Self> {
         use GossipRefusal::*;
-        let all = [Cluster, Parameters, Key, Replay, NotListed, IdInUse, Version];
+        let all = [Cluster, Parameters, Key, Replay, NotListed, IdInUse, Version, ClusterId];
         all.into_iter().find(|reason| *reason as u8 == number)
     }
 }

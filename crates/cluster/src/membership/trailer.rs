@@ -1,16 +1,17 @@
 //! The end of a datagram's body, from link version 18 on.
 //!
 //! ```text
-//! | 0 u16 | highest link version u16 | marker u64 |                      little-endian
+//! | 0 u16 | highest link version u16 | affiliation u8 | cluster id u64 | marker u64 |
 //! ```
 //!
 //! A node of version 17 ignores the trailer: it reads the zeros as an empty list of updates, an
 //! absent identity or padding. All nodes therefore receive the same datagrams.
 
+use crate::affiliation::Affiliation;
 use crate::link::VERSION_MIN;
 use ringlane_types::wire::{Reader, Writer};
 
-pub(super) const TRAILER_BYTES: usize = 12;
+pub(super) const TRAILER_BYTES: usize = 12 + Affiliation::BYTES;
 const MARKER: [u8; 8] = *b"\xffRLtrai\xff";
 
 /// What a datagram states about its sender.
@@ -18,16 +19,19 @@ const MARKER: [u8; 8] = *b"\xffRLtrai\xff";
 pub(super) struct Trailer {
     /// The highest link version that the sender speaks.
     pub link_version: u16,
+    pub affiliation: Affiliation,
 }
 
 impl Trailer {
     /// The meaning of a datagram without a trailer.
-    pub(super) const ABSENT: Self = Self { link_version: VERSION_MIN };
+    pub(super) const ABSENT: Self =
+        Self { link_version: VERSION_MIN, affiliation: Affiliation::None };
 
     pub(super) fn write(self, out: &mut Vec<u8>) {
         if self.link_version > VERSION_MIN {
             out.put_u16(0);
             out.put_u16(self.link_version);
+            self.affiliation.write(out);
             out.put(&MARKER);
         }
     }
@@ -42,6 +46,6 @@ impl Trailer {
     fn read(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes.strip_prefix(&[0, 0])?.strip_suffix(&MARKER)?);
         let link_version = reader.u16().ok().filter(|version| *version > VERSION_MIN)?;
-        Some(Self { link_version })
+        Some(Self { link_version, affiliation: Affiliation::read(&mut reader).ok()? })
     }
 }

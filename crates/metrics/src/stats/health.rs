@@ -99,7 +99,9 @@ fn judge(
 
 /// How many members can answer requests, and how many these need.
 pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize, usize) {
-    let needed = usize::from(replication.larger_quorum());
+    // A minority of a strict cluster refuses writes.
+    let half = if replication.is_strict() { view.ring_nodes.len().div_ceil(2) } else { 0 };
+    let needed = usize::from(replication.larger_quorum()).max(half);
     let holds_keys =
         |member: &&MemberStatus| member.weight.is_some() && member.health != Health::Dead;
     (view.members.iter().filter(holds_keys).count(), needed)

@@ -69,6 +69,9 @@ impl ClusterDriver {
         let key = self.state.borrow().governor.forgettable(node, is_forced);
         let key = key.map_err(|refusal| refused(node, "forgotten", &refusal))?;
         self.event(GovernorEvent::Forget(key));
+        if let Some(awaits) = self.state.borrow().governor.awaits() {
+            return Ok(format!("{node} is forgotten; no cluster yet: {awaits}"));
+        }
         Ok(match self.decided(|weight| weight.is_none(), key).await {
             true => format!("{node} is forgotten"),
             false => format!(

@@ -22,6 +22,7 @@ fn party(id: &str, cluster: &str, key: Option<&[u8]>) -> Arc<Party> {
         frame_bytes_max: 1 << 20,
         clients: ClientEndpoint::default(),
         link_version: VERSION,
+        affiliation: Default::default(),
         terms: Terms::new(cluster, RingParameters::default(), Replication::default()),
         key: key.map(|key| AuthKey::from_file_contents(key).into()),
         listed: None,

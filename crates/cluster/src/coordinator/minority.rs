@@ -1,0 +1,32 @@
+//! What a core does while members are missing that the cluster cannot do without.
+
+use super::operation::Ending;
+use crate::governor_notice::Attendance;
+use crate::quorum::Replication;
+use ringlane_types::time::Instant;
+
+/// The consequences of such a shortfall.
+#[derive(Debug, Default)]
+pub(super) struct Minority {
+    /// How every write ends, because the other members may go on without this node.
+    pub write_refusal: Option<Ending>,
+    /// Tombstones of this time are held until the absent members have caught up.
+    pub since: Option<Instant>,
+}
+
+impl Minority {
+    pub(super) fn update(
+        &mut self,
+        shortfall: Option<Attendance>,
+        replication: Replication,
+        now: Instant,
+    ) {
+        // Exactly half may write, since the other half cannot remove it.
+        let outvoted = shortfall.filter(|it| replication.is_strict() && 2 * it.alive < it.members);
+        self.write_refusal = outvoted.map(|it| Ending::Short {
+            needed: it.members.div_ceil(2).min(255) as u8,
+            reached: it.alive.min(254) as u8,
+        });
+        self.since.get_or_insert(now);
+    }
+}

@@ -1,0 +1,109 @@
+//! Keeps clusters apart: decides by a datagram's trailer whether its sender is heard.
+//!
+//! A node without a cluster id follows one cluster at a time, so that it cannot bridge two. It
+//! picks a cluster that it was told to join, and not one that merely probes its address.
+
+use core::net::SocketAddr;
+use std::time::Duration;
+
+use super::envelope::Head;
+use super::{GossipRefusal, Membership};
+use crate::affiliation::Affiliation;
+use crate::identity::Identity;
+use ringlane_types::time::Instant;
+
+/// A joining node may pick another cluster after this many probe periods of silence.
+const FOLLOW_PERIODS: u32 = 10;
+/// The nodes of `--join` have this long to reply before another node can claim this one.
+const JOIN_GRACE: Duration = Duration::from_secs(2);
+
+/// What decides admission besides this node's own trailer.
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    /// The link version of this node's roster, if it has one.
+    roster_version: Option<u16>,
+    /// The cluster that this node is joining, and when that cluster was last heard.
+    followed: Option<(Affiliation, Instant)>,
+    /// When a cluster first addressed an earlier boot of this node.
+    claimed_at: Option<Instant>,
+}
+
+/// Why a sender is not heard.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rejection {
+    /// This node has no cluster, and is not joining the sender's.
+    Uninvited,
+    Refused(GossipRefusal),
+}
+
+impl Membership {
+    /// Sets this node's cluster, and the link version of its roster.
+    pub(crate) fn affiliate(&mut self, affiliation: Affiliation, roster_version: Option<u16>) {
+        self.datagrams.envelope.trailer.affiliation = affiliation;
+        self.admission.roster_version = roster_version;
+    }
+
+    /// Makes `cluster` the only one that this node hears while it has no cluster id.
+    pub(crate) fn follow(&mut self, cluster: Affiliation, now: Instant) {
+        if cluster != Affiliation::None {
+            self.admission.followed = Some((cluster, now));
+        }
+    }
+
+    /// Whether `--join` or `--members` names the node that was reached at `address`.
+    pub(super) fn names(&self, node: &Identity, address: SocketAddr) -> bool {
+        self.join.contains(&address) || self.join.contains(&node.gossip)
+    }
+
+    /// Whether gossip to `addressee` comes from the cluster of an earlier boot of this node. That
+    /// cluster is the fallback if the nodes of `--join` are gone.
+    pub(super) fn is_reclaimed_as(&mut self, addressee: &Identity, now: Instant) -> bool {
+        let me = self.foca.identity();
+        // The default id is the address, which every user of that address has.
+        let is_former_self = addressee.key == me.key
+            && addressee.boot < me.boot
+            && me.id.parse::<SocketAddr>().is_err();
+        is_former_self
+            && self.datagrams.envelope.trailer.affiliation == Affiliation::None
+            && now.since(*self.admission.claimed_at.get_or_insert(now)) >= JOIN_GRACE
+    }
+
+    /// Checks the cluster id and link version of a sender, which this node names or not.
+    pub(super) fn check_sender(
+        &self,
+        head: Head,
+        is_named: bool,
+        now: Instant,
+    ) -> Result<(), Rejection> {
+        use Affiliation::{Disposable, Provisional};
+        let Admission { roster_version, followed, .. } = self.admission;
+        if roster_version.is_some_and(|version| head.trailer.link_version < version) {
+            return Err(Rejection::Refused(GossipRefusal::Version));
+        }
+        let (ours, theirs) =
+            (self.datagrams.envelope.trailer.affiliation, head.trailer.affiliation);
+        let known = self.known.get(&head.sender);
+        let is_admitted = match (ours, theirs) {
+            _ if theirs.id().is_none() || theirs.id() == ours.id() => true,
+            (Affiliation::None, _) => {
+                let silence_max = self.probe_period * FOLLOW_PERIODS;
+                let is_invited = match followed.filter(|(_, at)| now.since(*at) < silence_max) {
+                    Some((cluster, _)) if cluster.id() == theirs.id() => true,
+                    None | Some((Provisional(_), _)) => {
+                        is_named || known.is_some_and(|known| known.identity.boot == head.boot)
+                    }
+                    Some(_) => false,
+                };
+                return if is_invited { Ok(()) } else { Err(Rejection::Uninvited) };
+            }
+            (Provisional(_), Provisional(_)) => is_named || known.is_some(),
+            // The other side decides, by the next arm.
+            (Provisional(_), _) => true,
+            (_, Provisional(_)) => roster_version.is_some() && known.is_some(),
+            (Disposable(_), Disposable(_)) => is_named,
+            _ => false,
+        };
+        assert!(!(is_admitted && ours.excludes(theirs)), "gossip is as strict as the handshake");
+        if is_admitted { Ok(()) } else { Err(Rejection::Refused(GossipRefusal::ClusterId)) }
+    }
+}
