@@ -221,7 +221,7 @@ impl Admin {
             return self.change(request, body, visitor).await.unwrap_or_else(|refusal| refusal);
         }
         let Some(page) = Page::at(request.path()) else {
-            let help = "no such page: use / in a browser, /health, /metrics, /latency, /slowlog, /memory, /bigkeys, /prefixes, /hotkeys, /rates, /config, /stats or /stats/TOPIC";
+            let help = "no such page: use / in a browser, /health, /ready, /live, /metrics, /latency, /slowlog, /memory, /bigkeys, /prefixes, /hotkeys, /rates, /config, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
         };
         self.page(page, request, visitor).await.unwrap_or_else(|refusal| refusal)
@@ -238,6 +238,7 @@ impl Admin {
         match page {
             Page::Console(file) => Ok(file.response()),
             Page::Health => Ok(self.health(user().await.is_ok())),
+            Page::Live => Ok(json_response(NodeStatus::Ok.page())),
             Page::Ready => Ok(self.ready()),
             Page::Flush => self.flush(request, visitor).await,
             Page::Stats(page) => {
@@ -254,17 +255,22 @@ impl Admin {
         }
     }
 
-    /// Load balancers need no password for the status alone.
+    /// Returns 200 if it is safe to stop a node. The status alone needs no password.
     fn health(&self, in_detail: bool) -> HttpResponse {
-        let (status, body) = self.status();
-        let mut body = if in_detail { body } else { status.page() };
+        let (status, mut body) = self.status();
+        let mut is_safe = status == NodeStatus::Ok;
+        if is_safe
+            && let (Some(view), Some(cluster)) = (self.node.members(), &self.node.config.cluster)
+            && let Some((name, reason)) = health::stop_hazard(&view, cluster.replication)
+        {
+            (body["status"], body["reason"], is_safe) = (name.into(), reason.into(), false);
+        }
+        let mut body =
+            if in_detail { body } else { serde_json::json!({ "status": body["status"] }) };
         if let sets @ 1.. = self.node.stored.sets().len() {
             body["set_aside"] = sets.into();
         }
-        let status = match status {
-            NodeStatus::Ok => HttpStatus::Ok,
-            _ => HttpStatus::Unavailable,
-        };
+        let status = if is_safe { HttpStatus::Ok } else { HttpStatus::Unavailable };
         HttpResponse { status, ..json_response(body) }
     }
 
@@ -326,6 +332,7 @@ enum Page {
     Console(&'static console::File),
     Health,
     Ready,
+    Live,
     Flush,
     Stats(StatsPage),
     Json(JsonPage),
@@ -339,6 +346,7 @@ impl Page {
         match path {
             b"/health" => Some(Page::Health),
             b"/ready" => Some(Page::Ready),
+            b"/live" => Some(Page::Live),
             b"/flush" => Some(Page::Flush),
             _ => (console::File::at(path).map(Page::Console))
                 .or(StatsPage::at(path).map(Page::Stats))

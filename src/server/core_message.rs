@@ -370,6 +370,13 @@ pub enum CoreEvent {
         /// The epoch.
         epoch: u64,
     },
+    /// A core of a stopping node reports whether other nodes depend on it.
+    Released {
+        /// The core.
+        core: u16,
+        /// The epoch in which no node does.
+        epoch: Option<u64>,
+    },
     /// Its clients ask very often for the key at this point.
     Hot(ringlane_ring::Point),
     /// What the clients of this core ask for most.

@@ -8,19 +8,12 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use super::shared_journal::POISON;
 use ringlane_config::{Config, MemoryPlace};
-use ringlane_shard::Eviction;
 use ringlane_sys::set_aside::{self, FileSet};
 use ringlane_sys::{log_directory, snapshot_directory};
 
 /// The alternative that a refusal offers after its remedy.
 pub(super) const OVERRIDE: &str =
     "or start with --allow-partial-load to set the files aside and continue without that data";
-
-/// Whether the eviction policy may remove any item, so that no client relies on finding one.
-pub(super) fn evicts_any_item(config: &Config) -> bool {
-    use Eviction::{Adaptive, Fifo, Lfu, Lru, Random, S3Fifo};
-    matches!(config.eviction, Adaptive | Lru | Fifo | Random | Lfu | S3Fifo)
-}
 
 /// Sets `paths` in `directory` aside and logs where they are. See [`set_aside::preserve`].
 ///
@@ -126,7 +119,7 @@ impl StoredData {
     /// impossible, [`Self::refusal`] says why the node has to stop instead.
     pub(super) fn preserve_rejected(&self, config: &Config, why: &str) {
         let reason = format!("the cluster rejects the stored data ({why})");
-        let outcome = if self.is_only_in_memory.load(Relaxed) && !evicts_any_item(config) {
+        let outcome = if self.is_only_in_memory.load(Relaxed) && !config.eviction.evicts_any_key() {
             Err(format!(
                 "{reason}, which is in the warm-restart memory: check --join, or remove that \
                  memory to join without data"

@@ -35,6 +35,7 @@ mod restarts;
 mod rollback;
 mod scripting;
 mod settings;
+mod stops;
 mod tombstones;
 mod topology;
 mod transactions;

@@ -119,6 +119,8 @@ pub struct Options {
     /// Whether a crash then takes all that one core had.
     pub loses_cores: bool,
     pub keeps_hints: bool,
+    /// Whether transfers are slow, and nodes stop during them, each as soon as it is released.
+    pub stops_early: bool,
     /// The work of a transaction's slice, if that is not the usual.
     pub slice_work: Option<usize>,
     pub compare_every: Duration,
@@ -161,6 +163,7 @@ impl Options {
             keeps_data: false,
             loses_cores: false,
             keeps_hints: true,
+            stops_early: false,
             slice_work: None,
             compare_every: Duration::from_secs(2),
             sabotage: None,

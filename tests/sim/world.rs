@@ -35,6 +35,7 @@ mod reused_addresses;
 mod size;
 mod starting;
 mod state;
+mod stops;
 
 const START: Instant = Instant::from_millis(1_700_000_000_000);
 /// Faults and clients end after this.
@@ -147,7 +148,8 @@ impl World {
                 self.start_node(node);
             }
         }
-        let limit = self.now.after(LIVENESS);
+        let liveness = if self.options.stops_early { stops::TRANSFER_TIME } else { LIVENESS };
+        let limit = self.now.after(liveness);
         let mut why = String::new();
         while self.now < limit {
             let until = self.now.after(Duration::from_secs(2));
@@ -162,7 +164,7 @@ impl World {
                 Some(difference) => why = difference,
             }
         }
-        Err(format!("{} s after the last fault: {why}", LIVENESS.as_secs()))
+        Err(format!("{} s after the last fault: {why}", liveness.as_secs()))
     }
 
     fn step(&mut self, end: Instant) -> Result<(), String> {
@@ -227,7 +229,7 @@ impl World {
         for (asker, answer) in wants.answers {
             self.answered(asker, &answer);
         }
-        if std::mem::take(&mut self.nodes[at].handed_over) {
+        if std::mem::take(&mut self.nodes[at].handed_over) || self.is_released(at) {
             self.trace(|| format!("n{at} has handed over"));
             self.figures.leaves += 1;
             let mut goodbye = Wants::default();

@@ -91,6 +91,7 @@ mod intents;
 mod key_queue;
 mod leads;
 mod leases;
+mod leaving;
 mod long_calls;
 mod minority;
 mod newest;
@@ -259,6 +260,7 @@ pub struct Coordinator {
     vouched: old_data::Vouched,
     transfers: RangeTransfers,
     range_source: RangeSource,
+    leaving: Option<Box<leaving::Leaving>>,
     anti_entropy: AntiEntropy,
     timers: Timers,
     counters: CoordinatorCounters,
@@ -309,6 +311,7 @@ impl Coordinator {
             vouched: old_data::Vouched::default(),
             transfers: RangeTransfers::new(hasher()),
             range_source: RangeSource::default(),
+            leaving: None,
             anti_entropy: AntiEntropy::default(),
             timers,
             counters: CoordinatorCounters::default(),
@@ -553,6 +556,7 @@ impl Coordinator {
             let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
             transfers.tick(&mut shared, turn);
             anti_entropy.tick(&mut shared, turn);
+            self.continue_leaving(turn);
             self.run_catch_ups(turn);
             self.resume_held(turn);
         }

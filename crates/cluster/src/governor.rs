@@ -32,6 +32,7 @@ use ringlane_types::time::Instant;
 
 mod clock_sync;
 mod cluster_id;
+mod departures;
 mod event;
 mod founding;
 mod hot_list;
@@ -140,6 +141,7 @@ pub struct Governor {
     founding: Option<Founding>,
     leaving: bool,
     handed_over: bool,
+    departures: departures::Departures,
     ended: bool,
     gone: Vec<(NodeKey, Boot)>,
     /// The rank that this node requests; 0 until it is promoted.
@@ -189,6 +191,7 @@ impl Governor {
             founding: None,
             leaving: false,
             handed_over: false,
+            departures: departures::Departures::default(),
             ended: false,
             gone: Vec::new(),
             rank: 0,
@@ -280,6 +283,9 @@ impl Governor {
             }
             GovernorEvent::Replicated(core, replicated) => self.core_replicated(core, replicated),
             GovernorEvent::Forget(node) => self.forget(node, now, effects),
+            GovernorEvent::Released { core, epoch } => {
+                self.departures.released.insert(core, epoch);
+            }
             GovernorEvent::Leave => {
                 self.leaving = true;
                 self.round(now, effects);
@@ -361,6 +367,7 @@ impl Governor {
         self.send_status(effects);
         self.announce_rebalanced(effects);
         self.announce_sweep(now, effects);
+        self.announce_departures(effects);
     }
 
     fn own_entry(&self) -> RosterMember {
@@ -428,53 +435,6 @@ impl Governor {
         known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
     }
 
-    /// Whether all live members hold the data assigned to them up to the roster in effect.
-    fn is_rebalanced(&self) -> bool {
-        let alive = |member: &RosterMember| self.is_boot_alive(member);
-        let (me, is_member) = (self.identity().key, self.is_in_roster());
-        let roster = self.consensus.roster();
-        roster.is_some_and(|roster| self.rebalancing.is_complete(roster, me, is_member, alive))
-    }
-
-    /// Whether all other members hold the data assigned to them, including unreachable ones.
-    fn is_handed_over(&self) -> bool {
-        let me = self.identity().key;
-        self.consensus.roster().is_some_and(|roster| self.rebalancing.is_handed_over(roster, me))
-    }
-
-    fn announce_rebalanced(&mut self, effects: &mut Vec<GovernorEffect>) {
-        // Without a roster there is nothing to hand over, and without other members no receiver.
-        let Identity { key, boot, .. } = *self.identity();
-        let alone = |roster: &Arc<Roster>| roster.members().len() == 1 && roster.has(key, boot);
-        if self.leaving && self.consensus.roster().is_none_or(alone) {
-            self.hand_over(effects);
-        }
-        let Some(epoch) = self.consensus.roster().map(|roster| roster.epoch) else { return };
-        // Every status of every member comes here.
-        let is_known = !self.leaving && self.rebalancing.has_announced(epoch);
-        if is_known || !self.is_rebalanced() {
-            return;
-        }
-        // A node that leaves with its data is not to drop it.
-        if !(self.leaving && self.settings.keeps_data) && self.rebalancing.announce(epoch) {
-            self.vouching.holds_tombstones = false;
-            if self.is_in_roster() {
-                self.returning.confirm();
-            }
-            effects.push(GovernorEffect::Notice(GovernorNotice::Rebalanced(epoch)));
-        }
-        if self.leaving && !self.is_in_roster() && self.is_handed_over() {
-            self.hand_over(effects);
-        }
-    }
-
-    fn hand_over(&mut self, effects: &mut Vec<GovernorEffect>) {
-        assert!(self.leaving, "only a leaving node hands over");
-        if !std::mem::replace(&mut self.handed_over, true) {
-            effects.push(GovernorEffect::HandedOver);
-        }
-    }
-
     fn flush(&mut self, flushed: &Flushed, effects: &mut Vec<GovernorEffect>) {
         if self.flushed.add(flushed) {
             effects.push(GovernorEffect::Notice(GovernorNotice::Flushed(*flushed)));
@@ -536,6 +496,7 @@ impl Governor {
                 self.horizon_told((lineage, before), now, effects)
             }
             NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
+            NodeMessage::Leave(message) => self.leave_message(from, message, effects),
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             NodeMessage::Replicated { since, until } => {
                 self.member_replicated(from, Replicated { since, until });
@@ -549,6 +510,7 @@ impl Governor {
         let hold = self.consensus.roster().is_some()
             && self.gone.is_empty()
             && !self.is_rebalanced()
+            && !self.may_leave_early()
             && now.since(self.decided_at) < HOLD_MAX
             && self.outdated_member().is_none();
         let mut outcome = Vec::new();

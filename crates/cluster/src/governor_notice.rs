@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::flushed::Flushed;
 use super::identity::{Boot, NodeKey};
+use super::message::ForgottenNode;
 use super::provenance::Provenance;
 use super::view::View;
 use ringlane_types::time::Instant;
@@ -59,6 +60,10 @@ pub enum GovernorNotice {
     Redundant,
     /// A majority, or a write quorum of some keys, is dead; `None` when that has ended.
     Shortfall(Option<Attendance>),
+    /// This node is stopping: its cores sync their records once it is off the roster.
+    Leaving,
+    /// Range transfers no longer wait for this node.
+    Forgotten(ForgottenNode),
     /// This is to be saved with the node's data.
     Vouched(Arc<Provenance>),
     /// Everything up to this is flushed.

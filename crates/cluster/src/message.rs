@@ -26,6 +26,7 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 mod collection;
 mod intent;
 mod lease;
+mod leave;
 mod node;
 mod outcome;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub use collection::CollectionMessage;
 pub use intent::{IntentMessage, KeyReport, ReplicaReport};
 pub(crate) use intent::{put_rows, read_rows};
 pub use lease::LeaseMessage;
+pub use leave::{ForgottenNode, LeaveMessage};
 pub use node::NodeMessage;
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{CommitState, Entry, TransactionMessage};

@@ -20,6 +20,8 @@ use super::quorum::Replication;
 use super::roster::{Roster, RosterChange, RosterMember};
 use ringlane_ring::{NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters};
 
+mod departures;
+
 /// A roster and the ring of its members. A [`NodeIndex`] of the ring is a position among the
 /// members.
 #[derive(Debug)]
@@ -100,6 +102,10 @@ pub struct RangeTransfer {
     pub sources: Vec<Source>,
     /// Whether it is an exchange.
     pub is_exchange: bool,
+    /// Sources that have synced their records to the others, or that an operator has forgotten.
+    optional: Vec<NodeIndex>,
+    /// How often a sync has restarted the copying.
+    pub(crate) pass: u16,
 }
 
 /// The previous holders of a key's point.
@@ -117,7 +123,7 @@ impl RangeTransfer {
     /// That of the ranges which `after` assigns to a node and `before` does not.
     pub fn new(before: Arc<View>, after: Arc<View>) -> Self {
         let sources = vec![Source::Missing; before.roster().members().len()];
-        Self { before, after, sources, is_exchange: false }
+        Self { before, after, sources, is_exchange: false, optional: Vec::new(), pass: 0 }
     }
 
     /// What this boot of `me` has to copy when `after` follows `before`, if anything.
@@ -146,7 +152,7 @@ impl RangeTransfer {
             if is_needed && member.key != me { Source::Missing } else { Source::Copied }
         };
         let sources = all.roster().members().iter().map(source).collect();
-        Some(Self { before: all, after: after.clone(), sources, is_exchange: true })
+        Some(Self { sources, is_exchange: true, ..Self::new(all, after.clone()) })
     }
 
     /// The epoch of the roster that assigned the ranges.
@@ -190,10 +196,7 @@ impl RangeTransfer {
         if self.is_exchange {
             return !self.sources.contains(&Source::Missing);
         }
-        self.points().all(|point| {
-            let holders = self.holders(point, replication);
-            holders.copied >= holders.needed || !self.concerns(me, boot, point)
-        })
+        self.incomplete_ranges(me, boot, replication).next().is_none()
     }
 
     /// One point of every range in which neither list of replicas changes.

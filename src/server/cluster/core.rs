@@ -165,6 +165,12 @@ impl CoreCluster {
         }
         let coordinator = core.engine.coordinator().expect("it has links");
         report(CoreEvent::Replicated(self.core, coordinator.replicated(core.now)), mesh);
+        if self.node.is_leaving() {
+            report(
+                CoreEvent::Released { core: self.core, epoch: coordinator.released_epoch() },
+                mesh,
+            );
+        }
         let config = core.settings.cluster.as_ref().expect("it has links");
         let keys = core.engine.asked_keys.list(core.now);
         let HotKeyConfig { threshold, window, .. } = config.hot_keys;

@@ -179,6 +179,9 @@ impl ClusterDriver {
                 CoreEvent::Settled { core, epoch } => {
                     self.event(GovernorEvent::Settled { core: core.into(), epoch });
                 }
+                CoreEvent::Released { core, epoch } => {
+                    self.event(GovernorEvent::Released { core: core.into(), epoch });
+                }
                 CoreEvent::Asked(core, rates) => {
                     self.event(GovernorEvent::Asked { core: core.into(), rates: &rates })
                 }

@@ -4,7 +4,7 @@
 //! durable node refuses to start, unless it is a cluster node whose settings are not at fault. Any
 //! other node sets the files aside and continues.
 
-use crate::server::stored_data::{OVERRIDE, evicts_any_item};
+use crate::server::stored_data::OVERRIDE;
 use ringlane_config::Config;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_sys::snapshot_directory::DataLimits;
@@ -45,7 +45,8 @@ impl Omission {
         let left_out = snapshot.left_out + log.left_out;
         let count = left_out + snapshot.evicted + log.evicted;
         // A full cache evicts during every replay, and then skips changes of the evicted items.
-        let is_eviction = left_out == 0 || snapshot.left_out == 0 && evicts_any_item(config);
+        let is_eviction =
+            left_out == 0 || snapshot.left_out == 0 && config.eviction.evicts_any_key();
         let mut text = format!(
             "{count} stored items or changes exceed --memory, --max-item-size or --databases"
         );
@@ -69,7 +70,8 @@ impl Omission {
     /// # Errors
     /// A sentence that says what to do.
     pub(super) fn check(&self, config: &Config) -> Result<(), String> {
-        let (is_alone, protects_items) = (config.cluster.is_none(), !evicts_any_item(config));
+        let (is_alone, protects_items) =
+            (config.cluster.is_none(), !config.eviction.evicts_any_key());
         let is_durable = protects_items || config.journal.is_some();
         let (refuses, remedy) = match self.cause {
             Cause::Format => (true, "run the release that wrote it"),

@@ -7,7 +7,7 @@ use std::fs::File;
 
 use super::holder::Holder;
 use super::marks;
-use crate::server::stored_data::{self, OVERRIDE, evicts_any_item};
+use crate::server::stored_data::{self, OVERRIDE};
 use ringlane_config::Config;
 use ringlane_snapshot::{MemoryRefusal, MemoryTerms, RunMark};
 use ringlane_sys::log_directory::has_log;
@@ -26,7 +26,7 @@ pub(super) fn is_on_disk(config: &Config, mark: Option<RunMark>) -> bool {
 pub(super) fn remedy(config: &Config, refusal: &MemoryRefusal) -> Option<&'static str> {
     Some(match refusal {
         MemoryRefusal::Unfinished => return None,
-        MemoryRefusal::Overtaken | MemoryRefusal::TooOld(_) if evicts_any_item(config) => {
+        MemoryRefusal::Overtaken | MemoryRefusal::TooOld(_) if config.eviction.evicts_any_key() => {
             return None;
         }
         MemoryRefusal::Overtaken => "check --snapshot-dir and --log-dir",
@@ -48,7 +48,7 @@ pub(super) fn may_not_fit(config: &Config, old: &MemoryTerms, new: &MemoryTerms)
     mebibytes(new) < mebibytes(old)
         || new.item_bytes_max < old.item_bytes_max
         || new.databases < old.databases
-        || !evicts_any_item(config)
+        || !config.eviction.evicts_any_key()
 }
 
 /// Continues without the old memory: empties its `file`, or sets it aside if there is a `remedy`.

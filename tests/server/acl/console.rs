@@ -109,7 +109,7 @@ fn a_flush_needs_the_rights_of_its_command_and_reaches_other_nodes() {
 #[test]
 fn the_page_is_for_anybody_and_all_data_for_users_with_the_right_to_stats() {
     let console = Console::start();
-    for page in ["/", "/console/main.js", "/ready"] {
+    for page in ["/", "/console/main.js", "/ready", "/live"] {
         assert!(console.raw(&format!("GET {page}"), "").starts_with("HTTP/1.1 200"), "{page}");
     }
     for line in DATA_PAGES.map(|page| format!("GET {page}")) {

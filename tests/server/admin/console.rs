@@ -189,6 +189,7 @@ fn the_ring_names_the_node_that_holds_a_key() {
     let second =
         Node::start_with(&["--cluster-listen", &links[1], "--join", &links[0], "--weight", "3"]);
     assert_eq!(second.status("/ready"), 503, "there is nobody to join yet");
+    assert_eq!(second.status("/live"), 200);
     let first = Node::start_with(&["--cluster-listen", &links[0], "--node-id", "1"]);
     let is_settled = |node: &Node| {
         let page = node.json("/cluster/status");
@@ -226,16 +227,21 @@ fn a_node_that_is_being_filled_is_not_ready_until_a_higher_rate_has_ended_that()
     let slowly = ["--cluster-listen", &links[1], "--join", &links[0], "--rebalance-rate", "1MiB"];
     let second = Node::start_with(&slowly);
     let is_copying = || second.json("/cluster/status")["arriving_share"].as_f64() > Some(0.0);
-    second.server.wait_for("the transfer", |_| second.status("/health") == 200 && is_copying());
+    second.server.wait_for("the transfer", |_| is_copying());
     // Its share takes 20 s at this rate. By the second MB the governor knows all that the cores have settled.
     let filled = || second.json("/cluster/status")["filled_bytes"].as_u64();
     second.server.wait_for("2 MB", |_| filled() > Some(2_000_000));
     let (status, body) = second.page("/ready");
     assert!(status.contains("503") && body.contains("copying"), "{status} {body}");
     assert_eq!(first.status("/ready"), 200);
+    assert_eq!(["/health", "/live"].map(|path| second.status(path)), [503, 200]);
+    first.server.wait_for("the status", |_| first.page("/health").1.contains("rebalancing"));
 
     let (raised, left) = (Instant::now(), 18_000_000 - filled().expect("a number"));
     second.patch(json!({ "rebalance-rate": "1GiB" }));
     second.server.wait_for("the end of the transfer", |_| second.status("/ready") == 200);
     assert!(raised.elapsed().as_secs() < left >> 20, "no faster than at the old rate");
+    first
+        .server
+        .wait_for("health", |_| [&first, &second].map(|it| it.status("/health")) == [200; 2]);
 }

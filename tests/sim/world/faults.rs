@@ -45,6 +45,9 @@ impl World {
         if !self.options.faults {
             return;
         }
+        if self.options.stops_early {
+            self.stop_any_node();
+        }
         // An acknowledged write is on a write quorum; all but one of those nodes may be lost.
         let spare = self.options.replication.write_quorum() - 1;
         let (count, at) = (self.nodes.len(), self.random.random_range(0..self.nodes.len()));

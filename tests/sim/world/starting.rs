@@ -131,6 +131,9 @@ impl World {
         }
         settings.forget_after = self.deployment.forget_after.unwrap_or(settings.forget_after);
         settings.slice_work = self.options.slice_work.unwrap_or(settings.slice_work);
+        if self.options.stops_early {
+            settings.fill_bytes_per_second = super::stops::FILL_BYTES_PER_SECOND;
+        }
         if !self.options.keeps_hints {
             settings.hints.bytes_max = 0;
         }

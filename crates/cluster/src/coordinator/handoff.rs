@@ -95,6 +95,7 @@ impl Coordinator {
         ticket: u64,
         turn: &mut Turn<'_, S, O>,
     ) {
+        self.confirm_synced_record(from, ticket, turn.now);
         if self.hints.confirmed(from.node, ticket) {
             self.hand_over(from.node, turn);
         }

@@ -42,6 +42,11 @@ impl Coordinator {
                     transfers.begin_sweep(&mut shared);
                 }
             }
+            GovernorNotice::Leaving => self.begin_leaving(turn.now),
+            GovernorNotice::Forgotten(forgotten) => {
+                let Duties { transfers, mut shared, .. } = self.duties();
+                transfers.on_forgotten(forgotten, &mut shared, turn);
+            }
             GovernorNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
             GovernorNotice::Shortfall(shortfall) => {
                 self.topology.minority.update(shortfall, self.settings.replication, turn.now);

@@ -132,6 +132,11 @@ impl Coordinator {
             // The range has been copied meanwhile. These holders know nothing of the next one.
             return Step::Fetch;
         }
+        let holders = transfer.map(|it| it.holders(task.asked.point, self.settings.replication));
+        if holders.is_some_and(|holders| holders.needed < fetch.needed.into()) {
+            // A holder is gone. The replies so far may predate its final sync.
+            return Step::Fetch;
+        }
         let epoch = fetch.epoch;
         for holder in fetch.holders.iter_mut() {
             let Replica { node, boot, state } = *holder;

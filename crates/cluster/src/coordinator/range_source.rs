@@ -4,7 +4,7 @@ use super::super::link::Peer;
 use super::super::message::{Message, NodeMessage};
 use super::super::store::{ReplicaStore, Scanned};
 use super::newest::Divisions;
-use super::range_transfer::PULL_BYTES;
+use super::range_transfer::{PASS_SHIFT, PULL_BYTES};
 use super::shared::Shared;
 use super::{Effects, Turn};
 use ringlane_types::key::{Key, is_intent};
@@ -40,10 +40,11 @@ impl RangeSource {
     pub(super) fn on_pull<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
-        Wanted { epoch, cursor, bytes_max }: Wanted,
+        Wanted { epoch: tag, cursor, bytes_max }: Wanted,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
+        let epoch = tag & ((1 << PASS_SHIFT) - 1);
         shared.attempts.expose_all();
         let Some(placement) = &shared.topology.placement else { return };
         let incomplete = placement.transfers.iter().any(|transfer| transfer.epoch() < epoch);
@@ -103,7 +104,8 @@ impl RangeSource {
         }
         let expected_bytes = if cursor == 0 { estimate(turn.store, now, wants) } else { 0 };
         let next = position.after(at);
-        NodeMessage::Pulled { epoch, cursor, next, expected_bytes, merges: &merges }.write(out);
+        NodeMessage::Pulled { epoch: tag, cursor, next, expected_bytes, merges: &merges }
+            .write(out);
         shared.counters.handed_records += wanted;
         shared.counters.handed_bytes += merges.len() as u64;
     }

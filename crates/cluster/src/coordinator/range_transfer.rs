@@ -6,7 +6,7 @@
 //! A transfer is complete when every point has been copied from enough holders; the others are not
 //! needed.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +20,12 @@ use super::leads::{ASK_AGAIN_AFTER, Lead};
 use super::shared::Shared;
 use super::topology::Topology;
 use super::{Effects, Timer, Turn};
+use ringlane_ring::NodeIndex;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
+mod departures;
 mod large;
 
 pub(super) use large::Arrival;
@@ -31,6 +33,8 @@ pub(super) use large::Arrival;
 /// Approximate bytes requested at a time. Clients wait while a holder collects them and a core
 /// stores them: about 20 us each, and as much again in the kernel.
 pub(super) const PULL_BYTES: u32 = 32 << 10;
+/// The position of the pass in the epoch field of a pull, above every valid epoch.
+pub(super) const PASS_SHIFT: u32 = 49;
 /// How far arrivals may be ahead of the rate. An idle core sleeps longer than a part takes, and
 /// catches up this way.
 const AHEAD_MAX: Duration = Duration::from_millis(50);
@@ -57,6 +61,10 @@ pub(super) struct RangeTransfers {
     bucket: TokenBucket,
     /// The epoch that was last reported as settled.
     settled: u64,
+    /// The latest epoch in which all live members were settled.
+    rebalanced: u64,
+    /// Stopping cores that have synced under this view, and the first epoch that each has covered.
+    synced_cores: BTreeMap<Peer, u64>,
     /// Where the search for records that this node no longer owns continues.
     sweep: Option<u64>,
     /// When the latest view took effect. It may name members that gossip has not shown yet.
@@ -67,6 +75,7 @@ pub(super) struct RangeTransfers {
 #[derive(Debug)]
 struct Pull {
     epoch: u64,
+    pass: u16,
     node: NodeKey,
     boot: Boot,
     core: u16,
@@ -82,6 +91,11 @@ struct Pull {
 }
 
 impl Pull {
+    /// The epoch field of its messages. A late reply from an earlier pass does not match it.
+    fn tag(&self) -> u64 {
+        self.epoch | u64::from(self.pass) << PASS_SHIFT
+    }
+
     /// Whether `transfer` still waits for its holder.
     fn is_for(&self, transfer: &RangeTransfer) -> bool {
         let members = transfer.before.roster().members().iter().zip(&transfer.sources);
@@ -133,6 +147,8 @@ impl RangeTransfers {
             fetched: HashSet::with_hasher(hasher),
             bucket: TokenBucket::default(),
             settled: 0,
+            rebalanced: 0,
+            synced_cores: BTreeMap::new(),
             sweep: None,
             view_since: Instant::default(),
         }
@@ -179,6 +195,7 @@ impl RangeTransfers {
     ) {
         self.sweep = None;
         self.view_since = turn.now;
+        self.synced_cores.clear();
         shared.timers.set(Timer::Sweep, None);
         self.fetched.clear();
         self.note_gone_sources(shared, turn.now);
@@ -200,6 +217,7 @@ impl RangeTransfers {
     pub(super) fn begin_sweep(&mut self, shared: &mut Shared<'_>) {
         let Topology { me, boot, .. } = *shared.topology;
         let view = shared.topology.view().expect("its data has been copied");
+        self.rebalanced = view.epoch();
         let own = view.index_of(me, boot).map(|node| view.member(node));
         if own.is_some_and(RosterMember::is_replaced) {
             return;
@@ -234,6 +252,7 @@ impl RangeTransfers {
     /// If the quorums guarantee that nothing is lost, a dead node that is no longer on the ring is
     /// waited for until it would be forgotten: it may have been cut off, and have left at the
     /// moment of its return, with the only copy of writes it acknowledged meanwhile.
+    /// A node that has synced its records, or that an operator has forgotten, is not waited for.
     fn note_gone_sources(&mut self, shared: &mut Shared<'_>, now: Instant) {
         shared.timers.set(Timer::LostSources, None);
         let Some(placement) = &mut shared.topology.placement else { return };
@@ -254,6 +273,8 @@ impl RangeTransfers {
                 let restarted = present.is_some() && !same_boot;
                 let dead_since =
                     shared.topology.peers.dead_since(member.key, member.boot, self.view_since);
+                let is_optional = transfer.is_optional(NodeIndex(at as u16));
+                let patience = if is_optional { Duration::ZERO } else { patience };
                 let gone_at = dead_since.map(|since| since.after(patience));
                 if restarted || gone_at.is_some_and(|at| at <= now) {
                     Arc::make_mut(transfer).sources[at] = Source::Gone;
@@ -312,6 +333,7 @@ impl RangeTransfers {
                 let (core, cursor, due, under_way, bytes_left) = (0, 0, now, false, 0);
                 self.pulls.push(Pull {
                     epoch,
+                    pass: transfer.pass,
                     node,
                     boot,
                     core,
@@ -348,7 +370,7 @@ impl RangeTransfers {
             assert!(pull.node != shared.topology.me, "nothing is copied from here to here");
             let to = Peer { node: pull.node, core: pull.core };
             let Some(out) = turn.effects.request_buffer(to, 0).open() else { continue };
-            let (epoch, cursor) = (pull.epoch, pull.cursor);
+            let (epoch, cursor) = (pull.tag(), pull.cursor);
             NodeMessage::Pull { epoch, cursor, bytes_max: PULL_BYTES }.write(out);
             pull.under_way = true;
         }
@@ -394,10 +416,11 @@ impl RangeTransfers {
         turn: &mut Turn<'_, S, O>,
     ) {
         let expected = |pull: &Pull| {
-            let part = (pull.epoch, pull.node, pull.core, pull.cursor);
+            let part = (pull.tag(), pull.node, pull.core, pull.cursor);
             pull.under_way && part == (epoch, from.node, from.core, cursor)
         };
         let Some(at) = self.pulls.iter().position(expected) else { return };
+        let epoch = self.pulls[at].epoch;
         if shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon()) {
             return;
         }

@@ -95,6 +95,7 @@ impl Coordinator {
                 let part = Part { epoch, cursor, next, expected_bytes, merges };
                 transfers.on_part(from, part, shared, turn);
             }
+            NodeMessage::Leave(message) => self.leave_message(from, message, turn),
             NodeMessage::Compare { .. }
             | NodeMessage::Listing { .. }
             | NodeMessage::Compared { .. }

@@ -13,6 +13,8 @@ pub(super) enum Timer {
     Pulls,
     /// A former holder that is waited for will have been dead for too long.
     LostSources,
+    /// A stopping core takes its next step.
+    Leaving,
     /// The search for records that this node no longer owns continues.
     Sweep,
     /// A comparison is to be continued, given up or started.

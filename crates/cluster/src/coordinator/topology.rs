@@ -115,6 +115,11 @@ impl Topology {
         assert!(self.view().map(|view| view.epoch()) == self.history.back().map(|v| v.epoch()));
     }
 
+    /// The remembered views, oldest first.
+    pub(super) fn views(&self) -> impl Iterator<Item = &Arc<View>> {
+        self.history.iter()
+    }
+
     /// The view of `epoch` and the one before it, if both are remembered.
     pub(super) fn change_of(&self, epoch: u64) -> Option<(&View, &View)> {
         let after = self.history.iter().position(|view| view.epoch() == epoch)?;

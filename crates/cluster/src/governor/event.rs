@@ -93,6 +93,13 @@ pub enum GovernorEvent<'b> {
     /// Leave the roster. [`GovernorEffect::HandedOver`] follows when others have copied this node's
     /// data.
     Leave,
+    /// A core of a stopping node reports whether other nodes depend on it.
+    Released {
+        /// The core.
+        core: usize,
+        /// See [`Coordinator::released_epoch`](crate::coordinator::Coordinator::released_epoch).
+        epoch: Option<u64>,
+    },
     /// Say goodbye. Nothing is sent or accepted afterwards.
     Shutdown,
 }

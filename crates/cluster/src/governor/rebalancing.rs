@@ -1,11 +1,12 @@
 //! How far the members have copied the ranges that the roster assigns to them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Governor, GovernorEffect};
 use crate::governor_notice::GovernorNotice;
-use crate::identity::NodeKey;
+use crate::identity::{Identity, NodeKey};
 use crate::roster::{Roster, RosterMember};
 use ringlane_types::time::Instant;
 
@@ -48,6 +49,53 @@ pub(super) struct Rebalancing {
 }
 
 impl Governor {
+    /// Whether all live members hold the data assigned to them up to the roster in effect.
+    pub(super) fn is_rebalanced(&self) -> bool {
+        let alive = |member: &RosterMember| self.is_boot_alive(member);
+        let (me, is_member) = (self.identity().key, self.is_in_roster());
+        let roster = self.consensus.roster();
+        roster.is_some_and(|roster| self.rebalancing.is_complete(roster, me, is_member, alive))
+    }
+
+    /// Whether all other members hold the data assigned to them, including unreachable ones.
+    pub(super) fn is_handed_over(&self) -> bool {
+        let me = self.identity().key;
+        self.consensus.roster().is_some_and(|roster| self.rebalancing.is_handed_over(roster, me))
+    }
+
+    pub(super) fn announce_rebalanced(&mut self, effects: &mut Vec<GovernorEffect>) {
+        // Without a roster there is nothing to hand over, and without other members no receiver.
+        let Identity { key, boot, .. } = *self.identity();
+        let alone = |roster: &Arc<Roster>| roster.members().len() == 1 && roster.has(key, boot);
+        if self.leaving && self.consensus.roster().is_none_or(alone) {
+            self.hand_over(effects);
+        }
+        let Some(epoch) = self.consensus.roster().map(|roster| roster.epoch) else { return };
+        // Every status of every member comes here.
+        let is_known = !self.leaving && self.rebalancing.has_announced(epoch);
+        if is_known || !self.is_rebalanced() {
+            return;
+        }
+        // A node that leaves with its data is not to drop it.
+        if !(self.leaving && self.settings.keeps_data) && self.rebalancing.announce(epoch) {
+            self.vouching.holds_tombstones = false;
+            if self.is_in_roster() {
+                self.returning.confirm();
+            }
+            effects.push(GovernorEffect::Notice(GovernorNotice::Rebalanced(epoch)));
+        }
+        if self.leaving && !self.is_in_roster() && self.is_handed_over() {
+            self.hand_over(effects);
+        }
+    }
+
+    fn hand_over(&mut self, effects: &mut Vec<GovernorEffect>) {
+        assert!(self.leaving, "only a leaving node hands over");
+        if !std::mem::replace(&mut self.handed_over, true) {
+            effects.push(GovernorEffect::HandedOver);
+        }
+    }
+
     /// Has the cores sweep once more when nobody is waited for any more, and tells them when all have had the time for
     /// it. Called every round.
     pub(super) fn announce_sweep(&mut self, now: Instant, effects: &mut Vec<GovernorEffect>) {
@@ -92,10 +140,9 @@ impl Rebalancing {
         self.joined.get_or_insert(epoch);
     }
 
-    /// Whether this node has what it was assigned when it joined. Earlier epochs are settled from the start, since
-    /// they assign it nothing.
+    /// Whether all live members, this node included, have been settled once since it joined.
     pub(super) fn is_filled(&self) -> bool {
-        self.joined.is_some_and(|joined| self.own_settled() >= joined)
+        self.joined.is_some_and(|joined| self.has_announced(joined))
     }
 
     /// A core of this node holds everything up to the roster of `epoch`.

@@ -28,7 +28,7 @@ impl Governor {
         }
     }
 
-    /// Whether this node is a member, and has copied what it was assigned when it joined.
+    /// Whether this node is a member, and the rebalancing that its join caused has finished.
     pub fn is_filled(&self) -> bool {
         self.is_in_roster() && self.rebalancing.is_filled()
     }

@@ -43,6 +43,7 @@ impl Governor {
         self.gone.clear();
         self.rebalancing = Rebalancing::new(self.settings.core_count);
         self.founding = None;
+        self.departures = Default::default();
         self.standing = Standing::New;
         (self.returning, self.vouching, self.majority) = Default::default();
         effects.push(GovernorEffect::Notice(GovernorNotice::RestartedEmpty(boot)));

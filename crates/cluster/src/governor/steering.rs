@@ -209,6 +209,7 @@ impl Governor {
         // After a restart this node may never have heard of it.
         let identity = Identity::new(&member.id, member.boot, member.gossip, member.link);
         self.majority.abandoned.insert(node);
+        self.departures.forgetting.insert(node, identity.boot);
         self.remember(node, Known { identity, alive: false, since: Instant::default() });
         self.round(now, effects);
     }

@@ -5,7 +5,7 @@ use super::super::provenance::{Provenance, TombstoneGap};
 use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
-use super::WaitNote;
+use super::{LeaveMessage, WaitNote};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -33,7 +33,7 @@ pub enum NodeMessage<'b> {
     },
     /// Send what I gained from you with the roster of this epoch.
     Pull {
-        /// The epoch.
+        /// The epoch. From link version 18, bits 49 and above count restarts of the transfer.
         epoch: u64,
         /// Where to continue; 0 to begin.
         cursor: u64,
@@ -53,6 +53,8 @@ pub enum NodeMessage<'b> {
         /// `Message::Merge`s without tickets.
         merges: &'b [u8],
     },
+    /// About a node that leaves the cluster.
+    Leave(LeaveMessage<'b>),
     /// Compare: digests of what both of us should hold, by segment of the circle.
     Compare {
         /// Chosen by the sender, to tell rounds apart.
@@ -203,6 +205,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(*expected_bytes);
                 out.put(merges);
             }
+            NodeMessage::Leave(message) => {
+                out.put_u8(NODE_TAGS + 152);
+                message.write_fields(out);
+            }
             NodeMessage::Compare { round, stamp, cutoff, horizon, segments } => {
                 out.put_u8(NODE_TAGS + 4);
                 let numbers = [*round, *stamp, cutoff.0, horizon.0];
@@ -349,6 +355,7 @@ impl<'b> NodeMessage<'b> {
                 let [time, system] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
                 NodeMessage::Clock { time, system }
             }
+            152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
             _ => return Err(CodecError::Unknown),
         };
         reader.end()?;

@@ -58,7 +58,7 @@ pub struct ClusterView {
     pub hot_keys: KeyRates,
     /// Why there is no cluster yet.
     pub awaits: Option<String>,
-    /// Whether this node is a member, and has copied what it was assigned when it joined.
+    /// Whether this node is a member, and the rebalancing that its join caused has finished.
     pub is_filled: bool,
     /// Whether this node is leaving.
     pub departure: Departure,

@@ -97,6 +97,27 @@ fn judge(
     (NodeStatus::Ok, None)
 }
 
+/// Why no node of a serving cluster should be stopped now: a status for `/health`, and a reason.
+pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'static str, String)> {
+    if let Some(node) = view.ring_nodes.iter().find(|node| node.health != Health::Alive) {
+        return Some(("degraded", format!("node {} is {}", node.id, health(node.health))));
+    }
+    if !view.is_filled {
+        return Some(("copying", "this node has not finished joining".into()));
+    }
+    for member in view.members.iter().filter(|member| member.health != Health::Dead) {
+        let activity = match member.weight {
+            None | Some(0) => "joining or leaving",
+            Some(_) if member.settled < view.epoch.max(member.epoch) => "copying its ranges",
+            Some(_) => continue,
+        };
+        return Some(("rebalancing", format!("node {} is {activity}", member.id)));
+    }
+    let (members, replicas) = (view.ring_nodes.len(), usize::from(replication.replicas()));
+    (members < replicas)
+        .then(|| ("degraded", format!("keys have {members} of {replicas} replicas")))
+}
+
 /// How many members can answer requests, and how many these need.
 pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize, usize) {
     // A minority of a strict cluster refuses writes.

@@ -14,6 +14,8 @@ use ringlane_shard::Gauges;
 
 /// Interval between progress counts.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
+/// Interval between checks whether other nodes still depend on this one.
+const RELEASE_POLL: Duration = Duration::from_millis(50);
 /// Interval between progress log lines.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
@@ -33,7 +35,8 @@ struct Holdings {
 }
 
 /// Leaves the roster, waits for other nodes to copy this node's items, and stops the node. It
-/// waits at most `--leave-timeout`, or as long as it takes while it is only drained.
+/// waits for `--leave-timeout`, or as long as it takes while it is only drained. Unless that
+/// timeout is 0, it then waits up to `--forget-after` while other nodes depend on it.
 pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let config = driver.node.config.cluster.as_ref().expect("a leaving node is in a cluster");
     let limit = config.leave_timeout;
@@ -68,6 +71,12 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
         };
         or(driver.mesh.until(is_over), pause).await;
     }
+    if !limit.is_zero() && wait_until_released(&driver, config.forget_after).await {
+        now = holdings(&driver).await.unwrap_or(now);
+    }
+    if is_needed(&driver) {
+        log::warn!(kind = "stop"; "stopping before the other replicas are in sync: keys may be unreadable until this node restarts");
+    }
     let (warning, text) = account(config, driver.handed_over.get(), before, now);
     let level = if warning { log::Level::Warn } else { log::Level::Info };
     log::log!(level, kind = "stop"; "{text}, after {:.1} s", begun.elapsed().as_secs_f64());
@@ -76,6 +85,23 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
         glommio::timer::sleep(SHOWN_FOR).await;
     }
     stop(&driver).await;
+}
+
+fn is_needed(driver: &ClusterDriver) -> bool {
+    driver.state.borrow().governor.is_needed()
+}
+
+/// Waits up to `limit` until the other nodes can serve every key alone. Returns whether it waited.
+async fn wait_until_released(driver: &ClusterDriver, limit: Duration) -> bool {
+    let (begun, mut log_at) = (Instant::now(), Duration::ZERO);
+    while is_needed(driver) && !driver.node.is_hurried() && begun.elapsed() < limit {
+        if begun.elapsed() >= log_at {
+            log_at += TELL_EVERY;
+            log::info!(kind = "stop"; "leaving: other nodes still need this node's data; a second signal skips the wait");
+        }
+        glommio::timer::sleep(RELEASE_POLL).await;
+    }
+    !log_at.is_zero()
 }
 
 /// Closes the clients, and only then says goodbye: that ends the links, over which their last requests go.

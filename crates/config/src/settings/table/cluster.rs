@@ -166,7 +166,10 @@ pub(super) static ROWS: &[Setting] = &[
             Some(format!("{} per second", Size(cluster(config)?.rebalance_bytes_per_second)))
         }),
     setting("leave-timeout", Membership, field!(cluster?.leave_timeout, DURATION))
-        .help("Longest wait at shutdown for other nodes to copy this node's items")
+        .help(
+            "Wait at shutdown for other nodes to copy this node's items; unless 0, a strict \
+             cluster extends it while they depend on this node",
+        )
         .default("3s")
         .line_with("leave timeout", |it| Some(format!("{:?}", cluster(it)?.leave_timeout))),
     setting("hot-key-threshold", HotKeys, field!(cluster?.hot_keys.threshold, COUNT))

@@ -1,0 +1,89 @@
+//! Sources of a range transfer that stop gracefully or are forgotten. See `leaving` for their side.
+
+use std::sync::Arc;
+
+use super::{Effects, Peer, RangeTransfers, ReplicaStore, Shared, Topology, Turn};
+use crate::message::ForgottenNode;
+use crate::roster::RosterMember;
+use crate::view::{Placement, Source};
+use ringlane_ring::NodeIndex;
+
+impl RangeTransfers {
+    /// The epoch up to which this core has finished its transfers.
+    pub(in crate::coordinator) fn settled(&self) -> u64 {
+        self.settled
+    }
+
+    /// The epoch up to which all live members are known to have finished theirs.
+    pub(in crate::coordinator) fn rebalanced(&self) -> u64 {
+        self.rebalanced
+    }
+
+    /// Stops waiting for a forgotten node.
+    pub(in crate::coordinator) fn on_forgotten<S: ReplicaStore, O: Effects>(
+        &mut self,
+        forgotten: ForgottenNode,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let transfers = shared.topology.placement.iter_mut().flat_map(|it| &mut it.transfers);
+        for transfer in transfers.filter(|transfer| transfer.epoch() <= forgotten.epoch) {
+            if let Some(source) = transfer.before.index_of(forgotten.node, forgotten.boot) {
+                Arc::make_mut(transfer).make_optional(source);
+            }
+        }
+        self.on_liveness(shared, turn);
+    }
+
+    /// Records the progress of a stopping core. Returns whether all transfers can finish without
+    /// its node.
+    pub(in crate::coordinator) fn release<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        synced_since: Option<u64>,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let Some(facts) = shared.topology.facts(from.node).copied() else { return false };
+        self.synced_cores.extend(synced_since.map(|epoch| (from, epoch)));
+        let node_synced_since = (0..facts.core_count).try_fold(0, |since: u64, core| {
+            Some(since.max(*self.synced_cores.get(&Peer { core, ..from })?))
+        });
+        let Topology { me, boot, replication, ref peers, ref mut placement, .. } = *shared.topology;
+        let Some(Placement { view, transfers }) = placement else { return false };
+        let is_available = |member: &RosterMember| {
+            view.is_on_ring(member) && peers.is_alive(member.key, member.boot)
+        };
+        let (mut is_released, mut has_restarted) = (true, false);
+        for transfer in transfers {
+            let source = transfer.before.index_of(from.node, facts.boot);
+            let Some(source) = source.filter(|it| transfer.source(*it) == Source::Missing) else {
+                continue;
+            };
+            if transfer.is_exchange {
+                // Restored data may contain keys of any range, which the sync does not cover.
+                is_released = false;
+                continue;
+            }
+            let before = transfer.before.clone();
+            let remains = |node: &NodeIndex| is_available(before.member(*node));
+            if node_synced_since.is_some_and(|epoch| epoch <= before.epoch())
+                && !transfer.is_optional(source)
+                && (transfer.incomplete_ranges(me, boot, replication))
+                    .all(|it| !it.nodes.contains(&source) || it.nodes.iter().any(remains))
+            {
+                Arc::make_mut(transfer).accept_sync(source, view);
+                self.pulls.retain(|pull| {
+                    pull.epoch != transfer.epoch() || !view.roster().has(pull.node, pull.boot)
+                });
+                has_restarted = true;
+            }
+            is_released &= (transfer.incomplete_ranges(me, boot, replication))
+                .all(|it| !it.nodes.contains(&source) || transfer.can_finish(&it, remains));
+        }
+        if has_restarted {
+            self.on_liveness(shared, turn);
+        }
+        is_released
+    }
+}

@@ -1,0 +1,92 @@
+//! Graceful stops during range transfers, `cluster forget`, and what the probes report.
+
+use std::net::TcpStream;
+
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, http, wait_for};
+
+use crate::THREE_COPIES;
+use crate::admin::shown;
+use crate::load::{Load, Plan};
+
+fn request(node: &Node, line: &str, body: &str) -> (u16, String) {
+    let stream = TcpStream::connect(node.admin_address()).expect("the admin port accepts");
+    let headers = "Content-Type: application/json";
+    let reply = http::ask(&mut Client::new(stream), line, headers, body.as_bytes());
+    (reply.status, String::from_utf8(reply.body).expect("JSON"))
+}
+
+fn wait_for_health(node: &Node, code: u16, status: &str) {
+    wait_for(status, || {
+        let (found, body) = request(node, "GET /health", "");
+        found == code && body.contains(&format!("\"status\":\"{status}\""))
+    });
+}
+
+fn raise_rate(node: &Node) {
+    let (code, body) = request(node, "PATCH /config", r#"{"rebalance-rate":"1GiB"}"#);
+    assert_eq!(code, 200, "{body}");
+}
+
+#[test]
+fn five_nodes_become_three_and_five_again_with_every_key_readable() {
+    let flags = ["--rebalance-rate", "1MiB", "--leave-timeout", "1ms", "--dead-after", "30s"];
+    let flags = [&THREE_COPIES[..], &flags, &["--cpus", "{cpu},{cpu}", "-m", "128"]].concat();
+    let mut cluster = Cluster::form(5, &flags);
+    let (mut client, value) = (cluster.nodes[0].client(), vec![b'v'; 30_000]);
+    (0..1000).for_each(|number| client.store(&format!("large-{number}"), &value));
+    let mut read_every_key = || {
+        for number in 0..1000 {
+            assert!(client.fetch(&format!("large-{number}")).is_some_and(|it| it == value));
+        }
+    };
+    let plan = Plan { clients: 2, keys: 60, may_miss: false };
+    let load = Load::start("stops", &cluster.addresses()[..3], plan);
+    for node in &mut cluster.nodes[3..] {
+        let (status, took) = node.leave();
+        println!("{} stopped after {took:?}", node.id);
+        assert!(status.success() && node.log().contains("keep copying"), "{}", node.log());
+    }
+    wait_for_health(&cluster.nodes[0], 503, "rebalancing");
+    read_every_key();
+    cluster.nodes[3..].iter_mut().for_each(Node::start);
+    cluster.nodes.iter().for_each(raise_rate);
+    cluster.nodes.iter().for_each(|node| wait_for_health(node, 200, "ok"));
+    read_every_key();
+    let outcome = load.stop();
+    println!("errors: {:?}", outcome.errors);
+    outcome.assert_truthful();
+    for address in cluster.addresses() {
+        outcome.account(address, false);
+    }
+}
+
+#[test]
+fn health_fails_until_a_stopped_replica_is_back() {
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
+    wait_for_health(&cluster.nodes[0], 200, "ok");
+    cluster.nodes[2].leave();
+    wait_for_health(&cluster.nodes[0], 503, "degraded");
+    for line in ["GET /ready", "GET /live"] {
+        assert_eq!(request(&cluster.nodes[0], line, "").0, 200, "{line}");
+    }
+    cluster.nodes[2].start();
+    cluster.nodes.iter().for_each(|node| wait_for_health(node, 200, "ok"));
+}
+
+#[test]
+fn reads_work_after_forget_with_a_read_quorum_of_one() {
+    let flags = ["--replicas", "2", "--write-quorum", "2", "--read-quorum", "1"];
+    let mut cluster = Cluster::form(3, &flags);
+    let mut client = cluster.nodes[1].client();
+    (0..30).for_each(|number| client.store(&format!("key-{number}"), b"value"));
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    wait_for_health(&cluster.nodes[1], 503, "degraded");
+    shown(&cluster.nodes[0], &["forget", "n2", "--yes"]);
+    wait_for("the transfers", || {
+        let is_healthy = request(&cluster.nodes[1], "GET /health", "").0 == 200;
+        assert!((0..30).all(|number| client.fetch(&format!("key-{number}")).is_some()));
+        is_healthy
+    });
+}
