@@ -64,6 +64,12 @@ pub trait ReplicaStore {
     /// Stores `record` if it is newer than the current one.
     fn merge(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged;
 
+    /// Like [`ReplicaStore::merge`] for a record that atomicity depends on. A full store may exceed
+    /// its memory limit for it.
+    fn merge_beyond_limit(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
+        self.merge(key, record, now)
+    }
+
     /// Replaces the record with version `attempt` by `record`, although that may be older; with any
     /// other current version, nothing happens. `None` removes. This undoes a write that its own
     /// coordinator gives up, and has no other use.

@@ -119,6 +119,13 @@ impl ReplicaStore for ShardStore<'_> {
         self.keeps_out(key, &record, now).unwrap_or_else(|| self.put(key, &record, now))
     }
 
+    fn merge_beyond_limit(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
+        let may_overdraw = self.shard.allow_overdraft(true);
+        let merged = self.merge(key, record, now);
+        self.shard.allow_overdraft(may_overdraw);
+        merged
+    }
+
     fn roll_back(
         &mut self,
         key: Key<'_>,

@@ -95,7 +95,7 @@ impl KeyState {
     /// Gives it back what they have replaced.
     pub(super) fn restore<S: ReplicaStore, O>(&self, turn: &mut Turn<'_, S, O>) {
         if let Some(prior) = self.prior.as_ref().filter(|prior| prior.version() != Version::NONE) {
-            turn.store.merge(self.key.get(), &prior.get(), turn.now);
+            turn.store.merge_beyond_limit(self.key.get(), &prior.get(), turn.now);
         }
     }
 }

@@ -43,7 +43,8 @@ impl Intent {
     ) {
         for part in self.encode().chunks(PART_BYTES) {
             let Some(key) = self.part_key(self.stored_parts, pinned) else { return };
-            store.merge(key.get(), &Record::live(self.version, part, Deadline::NEVER), now);
+            let record = Record::live(self.version, part, Deadline::NEVER);
+            store.merge_beyond_limit(key.get(), &record, now);
             self.stored_parts += 1;
         }
     }
