@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use super::super::link::Peer;
 use super::super::message::{CollectionMessage, IntentMessage, Message};
-use super::super::record::{Record, RecordBuf};
+use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
 use super::duties::Duties;
-use super::leads::{ASK_AGAIN_AFTER, CatchUp, Lead, PATIENCE, RUNNING_MAX, StagedCopy, URGENT_MAX};
+use super::leads::{ASK_AGAIN_AFTER, CatchUp, Lead, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX};
 use super::operation::Operation;
 use super::phase::Phase;
 use super::range_transfer::Arrival;
@@ -96,7 +96,7 @@ impl Coordinator {
         if self.clock.observe(record.version, turn.now).is_err() {
             return Next::Rest;
         }
-        if turn.held_version(key) >= record.version {
+        if turn.held_version(key) >= record.version && catch_up.stages != Some(Staging::Base) {
             (catch_up.needs_whole, catch_up.stages) = (false, None);
             return Next::Anew;
         }
@@ -110,10 +110,7 @@ impl Coordinator {
         catch_up.needs_whole = false;
         self.counters.collections_copied += 1;
         if catch_up.stages.is_some() {
-            let (key, record) = (key.into(), RecordBuf::copied(record));
-            let until = turn.now.after(self.settings.retention.operation);
-            self.catch_ups.staged.push(StagedCopy { key, import, record, until });
-            catch_up.import = None;
+            self.keep_staged(catch_up, record, turn);
             return Next::Done;
         }
         match turn.store.merge_imported(key, import, record, turn.now) {
@@ -135,6 +132,10 @@ impl Coordinator {
         for record in CollectionMessage::records(records) {
             if self.clock.observe(record.version, turn.now).is_err() {
                 return Next::Rest;
+            }
+            if catch_up.stages == Some(Staging::Base) {
+                self.keep_staged(catch_up, &record, turn);
+                return Next::Done;
             }
             match turn.store.merge(key, &record, turn.now) {
                 Merged::Stored => self.remember(key, &record, turn.now),
@@ -213,12 +214,17 @@ impl Coordinator {
         }
         catch_up.due = turn.now.after(ASK_AGAIN_AFTER);
         let (key, CatchUp { ticket, piece, .. }) = (catch_up.key.get(), &*catch_up);
-        let held = if catch_up.needs_whole { Version::NONE } else { turn.held_version(key) };
+        let needs_whole = catch_up.needs_whole || catch_up.stages == Some(Staging::Base);
+        let held = if needs_whole { Version::NONE } else { turn.held_version(key) };
         if let Some(out) = turn.effects.buffer_for(catch_up.lead.source) {
             let (ticket, piece) = (*ticket, *piece);
             match catch_up.stages {
-                None => CollectionMessage::Want { ticket, piece, held, key }.write(out),
-                Some(version) => IntentMessage::Stage { ticket, piece, version, key }.write(out),
+                None | Some(Staging::Base) => {
+                    CollectionMessage::Want { ticket, piece, held, key }.write(out)
+                }
+                Some(Staging::Result(version)) => {
+                    IntentMessage::Stage { ticket, piece, version, key }.write(out)
+                }
             }
         }
     }

@@ -79,7 +79,7 @@ impl Coordinator {
             return false;
         }
         let waits = self.is_atomic(task) && !tag.can_grow()
-            || task.keys().any(|key| tag.hides(key, turn.held_version(key)));
+            || task.keys().any(|key| tag.hides(turn.held_version(key)));
         if waits {
             let waiter = match task.asked.kind.may_change() {
                 true => IntentWaiter::Write(task.id),
@@ -107,7 +107,7 @@ impl Coordinator {
         };
         let is_hidden = keys.any(|(key, known)| {
             let stored = turn.held_version(key);
-            tag.lacks(key) || known < stored && tag.undecided(stored).is_some()
+            known < stored && tag.hides(stored)
         });
         if !is_hidden {
             Clearance::Proceed
@@ -143,7 +143,7 @@ impl Coordinator {
     /// Whether `version` is that of an undecided intent on the tag at `point`.
     #[inline]
     pub(super) fn is_undecided(&self, point: Point, version: Version) -> bool {
-        self.intents.tag(point).is_some_and(|tag| tag.undecided(version).is_some())
+        self.intents.tag(point).is_some_and(|tag| tag.hides(version))
     }
 
     /// The undecided intents whose results `transaction` has read, oldest first.
@@ -154,7 +154,7 @@ impl Coordinator {
 
     fn undecided_among(&self, point: Point, read: impl Iterator<Item = Version>) -> Vec<Version> {
         let Some(tag) = self.intents.tag(point) else { return Vec::new() };
-        let mut versions = Vec::from_iter(read.filter(|it| tag.undecided(*it).is_some()));
+        let mut versions = Vec::from_iter(read.filter(|it| tag.hides(*it)));
         versions.sort_unstable();
         versions.dedup();
         versions

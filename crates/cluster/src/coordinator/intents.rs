@@ -4,7 +4,7 @@
 //! every read quorum sees, so an intent's records leave this core only in the transaction's own
 //! write message. See `commit` for the normal path and `recovery` for faults.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{CoordinatorSettings, Members};
 use crate::identity::NodeKey;
@@ -79,8 +79,6 @@ pub(super) struct TagIntents {
     waiters: Vec<IntentWaiter>,
     /// Only recovery can decide them.
     pub is_in_doubt: bool,
-    /// Set when they have aborted: the keys that were dropped and are not yet restored.
-    pub dropped: Option<BTreeSet<KeyBuf>>,
 }
 
 impl TagIntents {
@@ -92,19 +90,9 @@ impl TagIntents {
         self.intents.binary_search_by_key(&version, |intent| intent.version)
     }
 
-    /// The undecided intent with this version.
-    pub(super) fn undecided(&self, version: Version) -> Option<&Intent> {
-        self.position(version).ok().filter(|_| self.dropped.is_none()).map(|at| &self.intents[at])
-    }
-
-    /// Whether `key` has been dropped and is not yet restored.
-    pub(super) fn lacks(&self, key: Key<'_>) -> bool {
-        self.dropped.as_ref().is_some_and(|dropped| dropped.contains(&key.into()))
-    }
-
-    /// Whether the record of `key`, which has the version `stored`, must not be disclosed.
-    pub(super) fn hides(&self, key: Key<'_>, stored: Version) -> bool {
-        self.undecided(stored).is_some() || self.lacks(key)
+    /// Whether a record with this version is undecided, and so must not be disclosed.
+    pub(super) fn hides(&self, version: Version) -> bool {
+        self.position(version).is_ok()
     }
 
     /// Whether a further intent may build on these. A waiter stops that, so it cannot starve.
@@ -182,20 +170,14 @@ impl Intents {
     #[inline]
     pub(super) fn redact<'r>(&self, key: Key<'_>, record: Record<'r>) -> Record<'r> {
         match self.tag_of(key) {
-            Some(tag) if tag.hides(key, record.version) => Record::placeholder(record.version),
+            Some(tag) if tag.hides(record.version) => Record::placeholder(record.version),
             _ => record,
         }
-    }
-
-    /// Whether a scan of the store would miss keys that are being restored.
-    pub(super) fn has_dropped_keys(&self) -> bool {
-        self.tags.values().any(|tag| tag.dropped.is_some())
     }
 
     pub(super) fn insert(&mut self, point: Point, intent: Intent) {
         assert!(!intent.keys.is_empty(), "an intent writes a key");
         let tag = self.tags.entry(point).or_default();
-        assert!(tag.dropped.is_none(), "a tag takes no intent while it is rolled back");
         let at = tag.position(intent.version).expect_err("a transaction is applied once");
         tag.bytes += intent.bytes();
         self.bytes += intent.bytes();

@@ -1,6 +1,6 @@
 //! The large collections that this core is catching up with, and those that wait for their turn. See `catch_up`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::super::key_map::KeyMap;
@@ -57,17 +57,27 @@ pub(super) struct CatchUp {
     pub import: Option<u64>,
     /// Amendments are of no use to the record here.
     pub needs_whole: bool,
-    /// The version of an undecided transaction, if the copy is staged for it.
-    pub stages: Option<Version>,
+    /// Set if the copy is kept beside the stored record instead of being merged.
+    pub stages: Option<Staging>,
     pub due: Instant,
     pub heard_at: Instant,
 }
 
-/// A complete import that waits for its transaction. It takes item memory.
+/// Why a copy is staged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Staging {
+    /// It is a result of the undecided transaction with this version.
+    Result(Version),
+    /// It will replace the record of an aborted intent.
+    Base,
+}
+
+/// A complete copy that waits for the other keys of its transaction.
 #[derive(Debug)]
 pub(super) struct StagedCopy {
     pub key: KeyBuf,
-    pub import: u64,
+    /// The store's import, if it is a large collection.
+    pub import: Option<u64>,
     pub record: RecordBuf,
     pub until: Instant,
 }
@@ -83,6 +93,7 @@ impl StagedCopy {
 pub(super) struct CatchUps {
     pub running: Vec<CatchUp>,
     pub staged: Vec<StagedCopy>,
+    pub bases: BTreeMap<KeyBuf, StagedCopy>,
     pub waiting: KeyMap<Lead>,
     pub order: VecDeque<KeyBuf>,
     /// Keys that are left alone, and until when.
@@ -92,7 +103,14 @@ pub(super) struct CatchUps {
 impl CatchUps {
     pub(super) fn new(hasher: ahash::RandomState) -> Self {
         let (waiting, order) = (KeyMap::new(hasher), VecDeque::new());
-        Self { running: Vec::new(), staged: Vec::new(), waiting, order, resting: VecDeque::new() }
+        Self {
+            running: Vec::new(),
+            staged: Vec::new(),
+            bases: BTreeMap::new(),
+            waiting,
+            order,
+            resting: VecDeque::new(),
+        }
     }
 
     /// Whether a newer version of `key` is on its way.

@@ -51,11 +51,7 @@ impl RangeSource {
         let Some(facts) = shared.topology.facts(from.node) else { return };
         let is_outlived =
             shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon());
-        if placement.view.epoch() < epoch
-            || incomplete
-            || is_outlived
-            || shared.intents.has_dropped_keys()
-        {
+        if placement.view.epoch() < epoch || incomplete || is_outlived {
             return;
         }
         let is_exchange = shared.topology.restored_with(epoch, shared.topology.me).is_some()

@@ -2,8 +2,8 @@
 //!
 //! The holder asks the other replicas for their versions of the keys. A replica that reports also
 //! refuses the transaction from then on, so the number of replicas that have applied it is final.
-//! If it has reached the commit quorum, the intent commits. If it cannot have, the holder drops the
-//! records and copies the keys from another replica. While a silent replica could tip the count,
+//! If it has reached the commit quorum, the intent commits. If it cannot have, the holder replaces
+//! the records by copies from another replica. While a silent replica could tip the count,
 //! the keys stay unreadable on this node.
 //!
 //! No undo data is kept: a replica's promise counts only if it has the records that the transaction
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::intents::{Intent, TagIntents};
-use super::leads::Lead;
+use super::leads::{Lead, PATIENCE, Staging};
 use super::transaction_keys::Decision;
 use super::{CHECK_EVERY, Coordinator, Effects, Timer, Turn};
 use crate::amendment::Draft;
@@ -24,7 +24,7 @@ use crate::identity::{Boot, NodeKey};
 use crate::link::Peer;
 use crate::message::{Entry, IntentMessage, ReplicaReport};
 use crate::record::{Record, RecordBuf};
-use crate::store::ReplicaStore;
+use crate::store::{ReplicaStore, SliceMark};
 use crate::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::key::{Key, KeyBuf};
@@ -327,47 +327,62 @@ impl Coordinator {
         recovery: &Recovery,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let Some(tag) = self.intents.tag(point) else { return };
-        let (intents, tally) = (self.intents_at(point), self.tally(point, recovery));
-        let takes_any = tally.is_complete() && recovery.complete_rounds >= SOURCE_ROUNDS;
-        let has_source = |key: &KeyBuf| takes_any || tally.has_source(key);
-        let mut dropped = match &tag.dropped {
-            Some(dropped) => dropped.clone(),
-            None if intents.iter().all(|it| tally.rule(it, false) == Ruling::Discard)
-                && tally.bases.keys().all(has_source) =>
-            {
-                self.discard(point, &intents, &tally, turn)
-            }
-            None => return,
-        };
-        let outlived = intents.iter().rfind(|it| tally.may_return(it)).map(|it| it.version);
-        dropped.retain(|key| {
-            let is_restored = has_source(key) && self.restore_key(key, &tally, turn);
-            if is_restored && let Some(aborted) = outlived {
-                self.supersede(key.get(), aborted, turn);
-            }
-            !is_restored
-        });
-        if !dropped.is_empty() {
-            self.intents.tag_mut(point).expect("the tag has intents").dropped = Some(dropped);
+        if self.intents.tag(point).is_none() {
             return;
         }
-        for intent in &intents {
-            self.close_intent(point, intent.version, turn);
+        let (intents, tally) = (self.intents_at(point), self.tally(point, recovery));
+        let takes_any = tally.is_complete() && recovery.complete_rounds >= SOURCE_ROUNDS;
+        if intents.iter().any(|intent| tally.rule(intent, false) != Ruling::Discard)
+            || !takes_any && !tally.bases.keys().all(|key| tally.has_source(key))
+        {
+            return;
         }
-        if outlived.is_some() {
-            tally.bases.keys().for_each(|key| self.hint_all(point, key.get(), turn));
+        // Nothing is dropped before all replacements are here: their source may yet be lost.
+        let is_replaced = |key: &&KeyBuf| self.is_undecided(point, turn.held_version(key.get()));
+        let replaced = Vec::from_iter(tally.bases.keys().filter(is_replaced));
+        if replaced.iter().filter(|key| !self.fetch_base(key, &tally, turn)).count() > 0 {
+            return;
         }
+        turn.store.note_slice(SliceMark::Begins);
+        for key in replaced {
+            let aborted = turn.held_version(key.get());
+            turn.store.forget(key.get(), aborted);
+            if let Some(copy) = self.catch_ups.bases.remove(key) {
+                copy.merge(turn);
+            }
+        }
+        self.close_aborted(point, &intents, &tally, turn);
+        turn.store.note_slice(SliceMark::Ends);
     }
 
-    /// Drops the records of `intents`, and returns the keys that have to be restored.
-    fn discard<S: ReplicaStore, O>(
+    /// Requests the newest decided record of a key. True if it is staged, or cannot be had.
+    fn fetch_base<S: ReplicaStore, O>(
+        &mut self,
+        key: &KeyBuf,
+        tally: &Tally<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let (Some(node), version @ Version(1..)) = tally.source(key) else { return true };
+        if let Some(copy) = self.catch_ups.bases.get_mut(key)
+            && copy.record.version() >= version.min(tally.bases[key])
+        {
+            copy.until = turn.now.after(PATIENCE);
+            return true;
+        }
+        if let Some(source) = self.topology.peer(node, key.get()) {
+            self.begin_staging(key.get(), Lead::urgent(source, version), Staging::Base, turn);
+        }
+        self.catch_ups.is_resting(key.get(), turn.now)
+    }
+
+    /// Closes intents whose records have been replaced.
+    fn close_aborted<S: ReplicaStore, O: Effects>(
         &mut self,
         point: Point,
         intents: &[Intent],
         tally: &Tally<'_>,
         turn: &mut Turn<'_, S, O>,
-    ) -> BTreeSet<KeyBuf> {
+    ) {
         let mut aborted = BTreeSet::new();
         for intent in intents {
             // A flush removes the evidence.
@@ -376,39 +391,19 @@ impl Coordinator {
             aborted.extend(has_aborted.then_some(intent.version));
             let decision = if has_aborted { Decision::Aborted } else { Decision::Unknown };
             self.record_decision(intent, decision);
+            self.close_intent(point, intent.version, turn);
             self.counters.transactions_rolled_back += 1;
         }
         // Promises from before the abort may come from replicas that still hold an intent instead of
         // the base. Waiting requests have to collect new ones.
-        let (mut dropped, newest) = (BTreeSet::new(), self.clock.next(turn.now));
-        for (key, base) in &tally.bases {
-            self.fence_key(key.get(), newest);
-            let stored = turn.held_version(key.get());
-            // An earlier process may have dropped the record already.
-            if self.is_undecided(point, stored) || stored < *base {
-                turn.store.forget(key.get(), stored);
-                dropped.insert(key.clone());
+        let newest = self.clock.next(turn.now);
+        tally.bases.keys().for_each(|key| self.fence_key(key.get(), newest));
+        for intent in intents.iter().rev().filter(|intent| tally.may_return(intent)) {
+            for (key, _) in &intent.keys {
+                self.supersede(key.get(), intent.version, turn);
+                self.hint_all(point, key.get(), turn);
             }
         }
-        dropped
-    }
-
-    /// Requests the newest decided record of a dropped key. True if it has arrived or does not fit.
-    fn restore_key<S: ReplicaStore, O>(
-        &mut self,
-        key: &KeyBuf,
-        tally: &Tally<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let ((source, version), key) = (tally.source(key), key.get());
-        let stored = turn.held_version(key).max(self.vouched.flushed.upto(key.database));
-        if stored >= version || self.catch_ups.is_resting(key, turn.now) {
-            return true;
-        }
-        if let Some(source) = source.and_then(|node| self.topology.peer(node, key)) {
-            self.duties().shared.catch_up(key, Lead::urgent(source, version), turn.now);
-        }
-        false
     }
 
     /// Gives a restored record the version after `aborted`, so that it wins against a copy of the

@@ -187,7 +187,7 @@ impl Coordinator {
             Message::Read { key, known, .. } => (key, known),
             Message::Fetch { key, .. } => (key, Version::NONE),
             // The reply to a write discloses no record.
-            Message::Write { key, .. } => (key, Version(u64::MAX)),
+            Message::Write { .. } => return false,
             _ => unreachable!("only these ask about a record"),
         };
         let clearance = self.clear_message(from, bytes, [asked], turn);

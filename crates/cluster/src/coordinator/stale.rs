@@ -52,7 +52,7 @@ impl Coordinator {
             return false;
         }
         let (key, tag) = (task.key.get(), self.intents.tag(task.asked.point));
-        if turn.store.is_busy(key) || tag.is_some_and(|it| it.hides(key, turn.held_version(key))) {
+        if turn.store.is_busy(key) || tag.is_some_and(|it| it.hides(turn.held_version(key))) {
             return false;
         }
         let mut request = codec::decode_request(&task.request).expect("checked at first");

@@ -94,9 +94,6 @@ impl FinalSync {
         turn: &mut Turn<'_, S, O>,
     ) {
         let (now, stamp) = (turn.now, shared.topology.stamp());
-        if shared.intents.has_dropped_keys() {
-            return;
-        }
         if let Some(cursor) = self.cursor.filter(|_| self.pending_keys() < PENDING_KEYS_MAX) {
             self.scan(cursor, shared.topology, turn);
             shared.timers.bring_forward(Timer::Leaving, now);

@@ -46,19 +46,13 @@ impl Coordinator {
         }
         let tag = self.intents.tag(point);
         let bases = tag.map(|tag| tag.bases()).unwrap_or_default();
-        let undecided = tag.filter(|tag| tag.dropped.is_none());
-        report.intents.extend(undecided.iter().flat_map(|tag| tag.iter()).map(|it| it.version));
+        report.intents.extend(tag.iter().flat_map(|tag| tag.iter()).map(|it| it.version));
         for Entry { key, .. } in Entry::all(entries) {
             // The asking node may restore its record from this one, so it must not be undone.
             self.attempts.expose(key);
             let stored = turn.held_version(key);
-            let base = || bases.get(&key.into()).copied().unwrap_or_default();
-            report.keys.push(match tag {
-                // The record is of no use as a source until it is restored.
-                Some(tag) if tag.lacks(key) => KeyReport { stored: Version::NONE, decided: base() },
-                Some(tag) if tag.hides(key, stored) => KeyReport { stored, decided: base() },
-                _ => KeyReport { stored, decided: stored },
-            });
+            let base = bases.get(&key.into()).filter(|_| self.is_undecided(point, stored));
+            report.keys.push(KeyReport { stored, decided: base.copied().unwrap_or(stored) });
         }
         if let Some(out) = turn.effects.buffer_for(to) {
             IntentMessage::Report { ticket, key: first, report }.write(out);

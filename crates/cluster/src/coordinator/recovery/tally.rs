@@ -89,6 +89,13 @@ impl Tally<'_> {
             let is_open = self.is_quorum(intent, |it, _| it.holds(intent) || it.report.is_none());
             return if is_open { Ruling::Wait } else { Ruling::Discard };
         }
+        // The rules below depend on timing, so a coordinator that still runs decides for all.
+        if let Some((coordinator, boot)) =
+            self.witnesses(intent).find(|(it, _)| it.node == intent.coordinator)
+            && coordinator.report.is_some_and(|(sender, _)| sender == boot)
+        {
+            return if coordinator.holds(intent) { Ruling::Wait } else { Ruling::Discard };
+        }
         // A witness may have applied the transaction, and then lost it or handed it on.
         let has_other_view = |it: &Respondent<'_>| {
             it.report.is_some_and(|(boot, its)| it.replica == Some(boot) && its.stamp != self.stamp)

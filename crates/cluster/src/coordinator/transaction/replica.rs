@@ -162,8 +162,7 @@ impl Coordinator {
         };
         let tag = Entry::all(entries).next().and_then(|first| self.intents.tag_of(first.key));
         let opens = matches!(state, CommitState::Undecided(_)) && self.do_replicas_keep_intents();
-        let is_refused = opens && (self.are_intents_full() || tag.is_some_and(|it| it.is_in_doubt))
-            || tag.is_some_and(|tag| Entry::all(entries).any(|entry| tag.lacks(entry.key)));
+        let is_refused = opens && (self.are_intents_full() || tag.is_some_and(|it| it.is_in_doubt));
         if is_refused { Clearance::Refuse } else { Clearance::Proceed }
     }
 
