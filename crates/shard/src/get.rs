@@ -147,7 +147,8 @@ impl Shard {
     ) -> Response<'_> {
         if get.touch.is_none() && get.refresh_below_seconds.is_none() && !head.has(STALE) {
             // Every meta get may take a lease: only a stale item grants one.
-            let mut response = Response::Hit(self.hit(head, now));
+            let class = self.slab.class_of(head.item);
+            let mut response = Response::Hit(self.hit_in(class, request.key.len(), head, now));
             leave_out_value(get, &mut response);
             return response;
         }
