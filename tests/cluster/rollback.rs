@@ -1,13 +1,14 @@
 //! A transaction or script that meets a limit leaves nothing behind on any replica.
 
-use ringlane_harness::Client;
 use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, wait_for};
 
 use crate::THREE_COPIES;
 use crate::scripting::run;
 use crate::transactions::say;
 
 const FLAGS: [&str; 4] = ["--scripts", "on", "--operation-timeout", "60s"];
+const RESERVE: &str = "return redis.call('ZADD', KEYS[2], 1, redis.call('LPOP', KEYS[1]))";
 
 fn element(number: usize) -> String {
     format!("{number:05}").repeat(200)
@@ -63,8 +64,35 @@ fn a_full_coordinator_loses_no_job() {
             assert!(jobs < 50_000, "memory is limited");
         }
     }
-    let script = "return redis.call('ZADD', KEYS[2], 1, redis.call('LPOP', KEYS[1]))";
-    let reserved = (0..50).filter(|_| run(client, "EVAL", script, "2 {q} {q}z") == [":1"]).count();
+    let reserved = (0..50).filter(|_| run(client, "EVAL", RESERVE, "2 {q} {q}z") == [":1"]).count();
+    assert_eq!(reserved, 50, "workers can drain a full queue");
     let counts = say(client, &["MULTI", "LLEN {q}", "ZCARD {q}z", "EXEC"]);
     assert_eq!(counts, [jobs - reserved, reserved].map(|count| format!(":{count}")));
+}
+
+#[test]
+fn full_replicas_stop_the_writes_and_lose_no_job() {
+    let flags =
+        |memory| [&THREE_COPIES[..], &FLAGS, &["--eviction", "none", "-m", memory]].concat();
+    let roomy = Node::new("n0", None, &flags("256"));
+    let small = ["n1", "n2"].map(|id| Node::new(id, Some(&roomy), &flags("16")));
+    let mut cluster = Cluster::of([roomy].into_iter().chain(small).collect());
+    // Each node coordinates some of the tags.
+    let (client, mut jobs) = (&mut cluster.nodes[1].client(), [0; 16]);
+    for tag in (0..jobs.len()).cycle().take(24_000) {
+        let reply = say(client, &[&format!("RPUSH {{{tag}}} {}", element(jobs[tag]))]).remove(0);
+        assert!(reply.starts_with(':') || reply.starts_with("-OOM"), "{reply}");
+        jobs[tag] += usize::from(reply.starts_with(':'));
+    }
+    assert!((12_000..18_000).contains(&jobs.iter().sum::<usize>()), "{jobs:?}");
+    for tag in 0..jobs.len() {
+        assert_eq!(run(client, "EVAL", RESERVE, &format!("2 {{{tag}}} {{{tag}}}z")), [":1"]);
+    }
+    cluster.nodes[0].kill();
+    cluster.wait_state(0, "dead");
+    for (tag, jobs) in jobs.into_iter().enumerate() {
+        assert_eq!(say(client, &[&format!("LLEN {{{tag}}}")]), [format!(":{}", jobs - 1)]);
+        assert_eq!(say(client, &[&format!("DEL {{{tag}}} {{{tag}}}z")]), [":2"]);
+    }
+    wait_for("room for writes", || push(client, 0..100));
 }

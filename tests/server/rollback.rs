@@ -89,6 +89,7 @@ fn a_full_node_loses_no_job() {
         run(client, "LMOVE {q}jobs {q}moved LEFT RIGHT");
         exec(client, &format!("LPOP {{q}}jobs; RPUSH {{q}}moved {}", elements(0..1)));
     }
+    assert_eq!(reserved, 50, "workers can drain a full queue");
     assert_eq!(count(client, "ZCARD {q}reserved"), reserved);
     let left = count(client, "LLEN {q}jobs");
     assert_eq!(left + reserved + count(client, "LLEN {q}moved"), jobs);

@@ -83,6 +83,7 @@ mod execution;
 mod exports;
 mod flushing;
 mod forwarding;
+mod full_replicas;
 mod grants;
 mod handoff;
 mod hedging;
@@ -243,6 +244,7 @@ pub struct Coordinator {
     promises: Promises,
     intents: intents::Intents,
     recoveries: BTreeMap<Point, recovery::Recovery>,
+    full_replicas: full_replicas::FullReplicas,
     history: History,
     catch_ups: leads::CatchUps,
     exports: exports::Exports,
@@ -296,6 +298,7 @@ impl Coordinator {
             promises: Promises::default(),
             intents: intents::Intents::new(&settings),
             recoveries: BTreeMap::new(),
+            full_replicas: Default::default(),
             history: History::new(hasher()),
             catch_ups: leads::CatchUps::new(hasher()),
             exports: exports::Exports::default(),
@@ -552,6 +555,7 @@ impl Coordinator {
         self.run_recoveries(turn);
         self.begin_queued(turn);
         self.hand_over_hints(turn);
+        self.announce_memory(turn);
         if !self.holding.is_active() {
             let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
             transfers.tick(&mut shared, turn);

@@ -7,6 +7,7 @@
 
 use super::record::Record;
 use super::version::Version;
+use ringlane_types::MemoryPressure;
 use ringlane_types::call::Call;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::program::Told;
@@ -61,13 +62,21 @@ pub trait ReplicaStore {
     /// The record of `key`, deletions included. Does not count as a use.
     fn read(&mut self, key: Key<'_>, now: Instant) -> Option<Record<'_>>;
 
-    /// Stores `record` if it is newer than the current one.
+    /// Stores `record` if it is newer than the current one. A store that cannot evict exceeds its
+    /// memory limit for it, within a bound.
     fn merge(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged;
 
-    /// Like [`ReplicaStore::merge`] for a record that atomicity depends on. A full store may exceed
-    /// its memory limit for it.
+    /// Like [`ReplicaStore::merge`] for a record that atomicity depends on. The bound is higher.
     fn merge_beyond_limit(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
         self.merge(key, record, now)
+    }
+
+    /// Lets [`ReplicaStore::execute`] exceed the memory limit slightly, so that a transaction can end.
+    fn allow_overdraft(&mut self, _is_allowed: bool) {}
+
+    /// Which writes coordinators should refuse for this store's keys.
+    fn memory_pressure(&self) -> MemoryPressure {
+        MemoryPressure::Normal
     }
 
     /// Replaces the record with version `attempt` by `record`, although that may be older; with any

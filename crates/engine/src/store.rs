@@ -5,9 +5,9 @@ use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
 use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_shard::{
-    AmendError, CollectionEffect, LiveRecord, PutRecordError, Shard, StoredRecord, TombstonePolicy,
+    AmendError, CollectionEffect, LiveRecord, Overdraft, PutRecordError, Shard, StoredRecord,
+    TombstonePolicy,
 };
-use ringlane_types::ValueType;
 use ringlane_types::call::Call;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
@@ -15,6 +15,7 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::program::Told;
 use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
+use ringlane_types::{MemoryPressure, ValueType};
 
 /// Makes an empty shard store records for a cluster with these retention times, and tombstones in `bytes_max`.
 ///
@@ -60,6 +61,20 @@ impl<'s> ShardStore<'s> {
 
     fn hash(&self, key: Key<'_>) -> KeyHash {
         self.shard.hash_key(key)
+    }
+
+    #[inline]
+    fn with<R>(&mut self, overdraft: Overdraft, write: impl FnOnce(&mut Self) -> R) -> R {
+        let previous = self.shard.allow_overdraft(overdraft);
+        let result = write(self);
+        self.shard.allow_overdraft(previous);
+        result
+    }
+
+    #[inline]
+    fn put_if_newer(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
+        let record = record.at(now);
+        self.keeps_out(key, &record, now).unwrap_or_else(|| self.put(key, &record, now))
     }
 
     #[inline]
@@ -115,15 +130,24 @@ impl ReplicaStore for ShardStore<'_> {
     }
 
     fn merge(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
-        let record = record.at(now);
-        self.keeps_out(key, &record, now).unwrap_or_else(|| self.put(key, &record, now))
+        self.with(Overdraft::Replica, |this| this.put_if_newer(key, record, now))
     }
 
     fn merge_beyond_limit(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
-        let may_overdraw = self.shard.allow_overdraft(true);
-        let merged = self.merge(key, record, now);
-        self.shard.allow_overdraft(may_overdraw);
-        merged
+        self.with(Overdraft::Restore, |this| this.put_if_newer(key, record, now))
+    }
+
+    fn allow_overdraft(&mut self, is_allowed: bool) {
+        self.shard.allow_overdraft(if is_allowed {
+            Overdraft::Transaction
+        } else {
+            Overdraft::None
+        });
+    }
+
+    #[inline]
+    fn memory_pressure(&self) -> MemoryPressure {
+        self.shard.memory_pressure()
     }
 
     fn roll_back(
@@ -138,8 +162,7 @@ impl ReplicaStore for ShardStore<'_> {
         }
         let flushed = Version(self.shard.flushed_records(key.database));
         match record.filter(|record| record.version > flushed) {
-            // Without room for the old record nothing stays, which a cache is free to do.
-            Some(record) => _ = self.put(key, record, now),
+            Some(record) => _ = self.with(Overdraft::Restore, |this| this.put(key, record, now)),
             None => self.shard.remove_record(&key, self.hash(key)),
         }
     }
@@ -257,7 +280,7 @@ impl ReplicaStore for ShardStore<'_> {
     }
 
     fn amend_further(&mut self, key: Key<'_>, part: &Record<'_>, now: Instant) -> Merged {
-        self.put(key, part, now)
+        self.with(Overdraft::Replica, |this| this.put(key, part, now))
     }
 
     fn undo_bytes(&self) -> usize {
@@ -285,7 +308,8 @@ impl ReplicaStore for ShardStore<'_> {
     }
 
     fn import(&mut self, key: Key<'_>, to: Option<u64>, piece: &[u8], now: Instant) -> Option<u64> {
-        self.shard.import((key.bytes, self.hash(key)), to, piece, now)
+        let place = (key.bytes, self.hash(key));
+        self.with(Overdraft::Replica, |this| this.shard.import(place, to, piece, now))
     }
 
     fn merge_imported(
@@ -300,7 +324,9 @@ impl ReplicaStore for ShardStore<'_> {
             Content::Deleted => self.put(key, &record, now),
             Content::Live(live) => {
                 let made = (import, record.version.0);
-                merged(self.shard.put_imported(place, made, &kept_of(live), now))
+                let put =
+                    |this: &mut Self| this.shard.put_imported(place, made, &kept_of(live), now);
+                merged(self.with(Overdraft::Replica, put))
             }
         });
         self.shard.abandon_move(import);

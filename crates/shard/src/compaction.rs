@@ -4,10 +4,6 @@
 //! `plan` picks a sparse page, and the drain of `pages` moves its chunks to other pages. That
 //! normally happens in slices, which keep a reserve of free pages. A write that finds the reserve
 //! empty compacts one page itself.
-//!
-//! The same data can need more memory when it is written in another order, as it is at a restart.
-//! Loading therefore has an *overdraft*: pages beyond the limit, which compaction returns later. A
-//! shard without spare addresses withholds some *headroom* within its limit for that purpose.
 
 use std::time::Duration;
 
@@ -21,19 +17,15 @@ use super::pages::Drain;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
+mod overdraft;
 mod plan;
 mod refit;
 #[cfg(test)]
 mod tests;
 
+pub use overdraft::Overdraft;
 pub(super) use plan::Urgency;
 
-/// The overdraft is at most the limit divided by this.
-const OVERDRAFT_DIVISOR: u32 = 4;
-/// The overdraft is at least the limit divided by this, if necessary as headroom.
-const HEADROOM_DIVISOR: u32 = 32;
-/// The minimum for shards that can afford it: their partly used pages vary more than that share.
-const HEADROOM_PAGES_MIN: u32 = 8;
 /// Keys that a write evicts one by one before it takes a page of the reserve.
 const EVICTIONS_PER_WRITE: u32 = 16;
 /// Blocks of removed collections that one step frees.
@@ -53,7 +45,7 @@ const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Compaction {
     /// Pages within the limit that only the index and an overdraft may use.
     headroom_pages: u32,
-    may_overdraw: bool,
+    overdraft: Overdraft,
     /// No background work is planned before this time.
     idle_until: Instant,
     /// Pages that could not be emptied. While the list is full, no background drain starts.
@@ -70,7 +62,7 @@ impl Default for Compaction {
     fn default() -> Self {
         Self {
             headroom_pages: 0,
-            may_overdraw: false,
+            overdraft: Overdraft::None,
             idle_until: Instant::default(),
             blocked: ArrayVec::new(),
             blocked_until: Instant::default(),
@@ -82,37 +74,6 @@ impl Default for Compaction {
 }
 
 impl Shard {
-    /// Sets whether writes may use the overdraft, and returns the previous setting. Policies that
-    /// evict any key have no overdraft.
-    pub fn allow_overdraft(&mut self, is_allowed: bool) -> bool {
-        std::mem::replace(&mut self.compaction.may_overdraw, is_allowed)
-    }
-
-    pub(super) fn may_overdraw(&self) -> bool {
-        self.compaction.may_overdraw && !self.evicts_any_key
-    }
-
-    /// Whether a write that should not fail has run out of addresses.
-    fn is_last_resort(&self) -> bool {
-        self.may_overdraw() && self.slab.pages_in_use() == self.slab.room_pages()
-    }
-
-    /// Whether more pages are in use than ordinary writes may take.
-    pub fn is_overdrawn(&self) -> bool {
-        self.slab.pages_in_use() + self.compaction.headroom_pages > self.slab.pages_max()
-    }
-
-    /// Adapts the headroom to the limit and the policy, and returns it.
-    pub(super) fn size_headroom(&mut self) -> u32 {
-        let limit = self.slab.pages_max();
-        let least = if limit >= 16 * HEADROOM_PAGES_MIN { HEADROOM_PAGES_MIN } else { 0 };
-        let wanted = (limit / HEADROOM_DIVISOR).max(least);
-        let missing = wanted.saturating_sub(self.slab.room_pages() - limit);
-        self.compaction.headroom_pages = if self.evicts_any_key { 0 } else { missing };
-        self.compaction.idle_until = Instant::default();
-        self.compaction.headroom_pages
-    }
-
     /// Allocates a chunk for `class`, which has no free one.
     #[inline(never)]
     pub(super) fn allocate_compacting(&mut self, class: u8, now: Instant) -> Option<ItemRef> {
@@ -135,7 +96,7 @@ impl Shard {
         budget: u32,
         now: Instant,
     ) -> bool {
-        let Compaction { may_overdraw, headroom_pages, .. } = *self.compaction;
+        let (may_overdraw, headroom_pages) = (self.may_overdraw(), self.compaction.headroom_pages);
         let evicts = !may_overdraw && self.has_volatile_victims();
         if self.slab.pages_free() <= self.reserve_pages
             && evicts
@@ -200,14 +161,6 @@ impl Shard {
             || self.overdraw()
             || self.is_last_resort() && self.refit_some(budget, now)
             || self.evict_volatile_batch(budget, now)
-    }
-
-    /// Makes a page of the overdraft available, if that is allowed and one is left.
-    pub(super) fn overdraw(&mut self) -> bool {
-        let limit = self.slab.pages_max();
-        self.may_overdraw()
-            && self.slab.pages_in_use() < limit + limit / OVERDRAFT_DIVISOR
-            && self.grant_page()
     }
 
     /// Lets the next assignment of a page exceed the limit.
@@ -293,7 +246,7 @@ impl Shard {
         let is_futile = self.compaction.blocked.is_full()
             || self.free_chunk_bytes()
                 > self.slab.pages_in_use() as u64 * self.slab.page_bytes() as u64 / 2;
-        if self.compaction.may_overdraw || frees_soon || is_futile || !self.has_volatile_victims() {
+        if self.may_overdraw() || frees_soon || is_futile || !self.has_volatile_victims() {
             return false;
         }
         self.changing(|shard| shard.evict_volatile_up_to(budget.div_ceil(4), now))
@@ -304,7 +257,7 @@ impl Shard {
         // Loading widens the index on purpose.
         let is_wanted = self.compaction.shrinks_index || self.index.is_sparse();
         self.compaction.shrinks_index = is_wanted
-            && !self.compaction.may_overdraw
+            && self.compaction.overdraft != Overdraft::Restore
             && self.changing(|shard| shard.merge_buckets(steps));
         self.compaction.shrinks_index
     }

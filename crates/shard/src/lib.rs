@@ -69,6 +69,7 @@ mod value;
 
 pub use changes::{Cause, ShardChange};
 pub use collection::{AmendError, CollectionEffect, LongCall};
+pub use compaction::Overdraft;
 pub use config::{Eviction, LfuConfig, ShardConfig};
 pub use evicted::EvictedItem;
 pub use lasting::{

@@ -43,7 +43,7 @@ impl Shard {
         self.settle_changes();
         let (changes, counters) = (self.change_count(), self.counters.clone());
         let (feed, hiding) = (self.feed.take(), self.hiding.take());
-        let may_overdraw = self.allow_overdraft(true);
+        let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
         let mut records = SavedRecords::new(batch).map(|it| it.expect("its reader has written it"));
         let mut group = Vec::with_capacity(PREFETCHED);
         loop {
@@ -59,7 +59,7 @@ impl Shard {
             }
         }
         self.maintain(now, 1024);
-        self.allow_overdraft(may_overdraw);
+        self.allow_overdraft(overdraft);
         (self.feed, self.hiding, self.has_work) = (feed, hiding, true);
         self.counters = Counters { evictions: self.counters.evictions, ..counters };
         self.set_change_count(changes);

@@ -36,7 +36,7 @@ impl Shard {
     pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
         self.settle_changes();
         let (feed, mut left_out) = (self.feed.take(), 0);
-        let may_overdraw = self.allow_overdraft(true);
+        let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
         for change in JournalRecords::new(batch) {
             self.run_deferred_free();
             self.begin_change();
@@ -44,7 +44,7 @@ impl Shard {
             left_out += u64::from(outcome == LoadOutcome::NoRoom);
         }
         self.maintain(now, 1024);
-        self.allow_overdraft(may_overdraw);
+        self.allow_overdraft(overdraft);
         (self.feed, self.has_work) = (feed, true);
         left_out
     }

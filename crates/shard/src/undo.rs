@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::Shard;
 use crate::item::{self, HAS_TTL, Head};
 use crate::record::naming;
+use crate::{Overdraft, Shard};
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
@@ -39,6 +39,8 @@ const LOGGED_BYTES_PER_KEY: usize = 512;
 pub struct UndoLog {
     /// The last key. Each entry names the one before.
     last: Option<KeyHash>,
+    /// The overdraft of its writes, which the transaction's first write decides.
+    pub overdraft: Option<Overdraft>,
 }
 
 impl UndoLog {
@@ -234,7 +236,7 @@ impl Shard {
     /// Commits all open transactions, before their items are cleared.
     pub(crate) fn commit_all(&mut self) {
         while let last @ Some(_) = self.undo.any_key() {
-            self.commit(&mut UndoLog { last }, &mut { u32::MAX });
+            self.commit(&mut UndoLog { last, overdraft: None }, &mut { u32::MAX });
         }
     }
 
@@ -242,10 +244,10 @@ impl Shard {
     pub fn roll_back_all(&mut self, now: Instant) {
         let committing = self.undo.entries.iter().filter(|(_, entry)| entry.is_committing);
         for hash in Vec::from_iter(committing.map(|((_, bits), _)| KeyHash::from_bits(*bits))) {
-            self.commit(&mut UndoLog { last: Some(hash) }, &mut { u32::MAX });
+            self.commit(&mut UndoLog { last: Some(hash), overdraft: None }, &mut { u32::MAX });
         }
         while let last @ Some(_) = self.undo.any_key() {
-            self.roll_back(&mut UndoLog { last }, &mut { u32::MAX }, now);
+            self.roll_back(&mut UndoLog { last, overdraft: None }, &mut { u32::MAX }, now);
         }
     }
 

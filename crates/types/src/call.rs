@@ -93,6 +93,8 @@ const PARTS: u8 = 4;
 const WALKS: u8 = 8;
 /// or does so, and in a cluster from a backlog if that takes long.
 const QUEUED: u8 = 16;
+/// It removes data or leads to that, so it is allowed when memory is full.
+const FREES: u8 = 32;
 
 macro_rules! functions {
     ($(#[doc = $summary:literal] $variant:ident = $code:literal, $access:ident $(, $extent:expr)?;)*) => {
@@ -154,6 +156,11 @@ impl Function {
         self.is(QUEUED)
     }
 
+    /// Whether it may take more memory than it frees: Redis' flag `denyoom`.
+    pub fn may_grow(self) -> bool {
+        self.access() != Access::Read && !self.is(FREES)
+    }
+
     /// Whether it takes no longer than a store, and answers with a number or an error, whatever its key has.
     #[inline]
     pub const fn is_brief(self) -> bool {
@@ -180,7 +187,7 @@ impl Function {
 // Nodes of different releases exchange these codes: none is ever given to another function.
 functions! {
     /// Returns the value and removes the item.
-    GetDel = 1, Write;
+    GetDel = 1, Write, FREES;
     /// Stores a value under conditions, and may return the old one.
     Set = 2, Write;
     /// Returns a part of a value.
@@ -192,11 +199,11 @@ functions! {
     /// Adds to a decimal number.
     IncrByFloat = 6, Write;
     /// Removes an item that has a certain value.
-    DelIfEq = 7, Write;
+    DelIfEq = 7, Write, FREES;
     /// Sets a deadline under conditions.
-    Expire = 8, Write;
+    Expire = 8, Write, FREES;
     /// Removes the deadline.
-    Persist = 9, Write;
+    Persist = 9, Write, FREES;
     /// Returns a bit.
     GetBit = 10, Read;
     /// Changes a bit.
@@ -240,9 +247,9 @@ functions! {
     /// Adds to the end of a list that there is.
     RPushX = 35, Write;
     /// Takes the first elements of a list.
-    LPop = 36, Write, COUNTED;
+    LPop = 36, Write, COUNTED | FREES;
     /// Takes the last elements of a list.
-    RPop = 37, Write, COUNTED;
+    RPop = 37, Write, COUNTED | FREES;
     /// Returns the length of a list.
     LLen = 38, Read;
     /// Returns an element of a list.
@@ -254,9 +261,9 @@ functions! {
     /// Adds to a list beside an element.
     LInsert = 42, Write, QUEUED;
     /// Removes elements with a value from a list.
-    LRem = 43, Write, QUEUED;
+    LRem = 43, Write, QUEUED | FREES;
     /// Removes all but a part of a list.
-    LTrim = 44, Write, QUEUED;
+    LTrim = 44, Write, QUEUED | FREES;
     /// Finds elements of a list.
     LPos = 45, Read, MANY | QUEUED;
     /// Stores fields of a hash.
@@ -280,7 +287,7 @@ functions! {
     /// Tells whether a hash has a field.
     HExists = 73, Read;
     /// Removes fields of a hash.
-    HDel = 74, Write;
+    HDel = 74, Write, FREES;
     /// Returns the length of a field of a hash.
     HStrLen = 75, Read;
     /// Adds to a number in a field of a hash.
@@ -292,13 +299,13 @@ functions! {
     /// Returns some fields of a hash and where to go on.
     HScan = 79, Read, MANY;
     /// Has fields of a hash expire in some seconds.
-    HExpire = 80, Write;
+    HExpire = 80, Write, FREES;
     /// The same in milliseconds.
-    HPExpire = 81, Write;
+    HPExpire = 81, Write, FREES;
     /// The same at a second.
-    HExpireAt = 82, Write;
+    HExpireAt = 82, Write, FREES;
     /// The same at a millisecond.
-    HPExpireAt = 83, Write;
+    HPExpireAt = 83, Write, FREES;
     /// Returns in how many seconds fields of a hash expire.
     HTtl = 84, Read;
     /// The same in milliseconds.
@@ -308,9 +315,9 @@ functions! {
     /// The same in milliseconds.
     HPExpireTime = 87, Read;
     /// Removes the deadlines of fields of a hash.
-    HPersist = 88, Write;
+    HPersist = 88, Write, FREES;
     /// Removes some fields of a hash that have expired.
-    HSweep = 89, Write;
+    HSweep = 89, Write, FREES;
     /// Stores fields of a hash with their deadlines, as a snapshot has them.
     HLoad = 90, Write;
     /// Does what another function would have done to a hash at a certain time.
@@ -318,7 +325,7 @@ functions! {
     /// Adds members to a set.
     SAdd = 96, Write;
     /// Removes members of a set.
-    SRem = 97, Write;
+    SRem = 97, Write, FREES;
     /// Tells whether a set has a member.
     SIsMember = 98, Read;
     /// Tells which members a set has.
@@ -328,7 +335,7 @@ functions! {
     /// Returns all members of a set.
     SMembers = 101, Read, PARTS;
     /// Takes members of a set by chance.
-    SPop = 102, Write, COUNTED;
+    SPop = 102, Write, COUNTED | FREES;
     /// Returns members of a set by chance.
     SRandMember = 103, Read, COUNTED;
     /// Returns some members of a set and where to go on.
@@ -338,7 +345,7 @@ functions! {
     /// Adds to the score of a member of a sorted set.
     ZIncrBy = 129, Write;
     /// Removes members of a sorted set.
-    ZRem = 130, Write;
+    ZRem = 130, Write, FREES;
     /// Returns the number of members of a sorted set.
     ZCard = 131, Read;
     /// Returns the score of a member of a sorted set.
@@ -366,15 +373,15 @@ functions! {
     /// Returns members of a sorted set within some names, the last one first.
     ZRevRangeByLex = 143, Read, PARTS;
     /// Takes the first members of a sorted set.
-    ZPopMin = 144, Write, COUNTED;
+    ZPopMin = 144, Write, COUNTED | FREES;
     /// Takes the last members of a sorted set.
-    ZPopMax = 145, Write, COUNTED;
+    ZPopMax = 145, Write, COUNTED | FREES;
     /// Removes members of a sorted set by their ranks.
-    ZRemRangeByRank = 146, Write, QUEUED;
+    ZRemRangeByRank = 146, Write, QUEUED | FREES;
     /// Removes members of a sorted set within some scores.
-    ZRemRangeByScore = 147, Write, QUEUED;
+    ZRemRangeByScore = 147, Write, QUEUED | FREES;
     /// Removes members of a sorted set within some names.
-    ZRemRangeByLex = 148, Write, QUEUED;
+    ZRemRangeByLex = 148, Write, QUEUED | FREES;
     /// Returns members of a sorted set by chance.
     ZRandMember = 149, Read, COUNTED;
     /// Returns some members of a sorted set and where to go on.
@@ -410,9 +417,9 @@ functions! {
     /// Adds an entry to a stream, at the time that is its first argument.
     XAdd = 230, Write;
     /// Removes the oldest entries of a stream.
-    XTrim = 231, Write, QUEUED;
+    XTrim = 231, Write, QUEUED | FREES;
     /// Removes entries of a stream.
-    XDel = 232, Write, WALKS;
+    XDel = 232, Write, WALKS | FREES;
     /// Returns the number of entries of a stream.
     XLen = 233, Read;
     /// Returns entries of a stream.
@@ -426,21 +433,21 @@ functions! {
     /// Gives a stream a consumer group.
     XGroupCreate = 238, Write;
     /// Sets the last id that a group has delivered.
-    XGroupSetId = 239, Write;
+    XGroupSetId = 239, Write, FREES;
     /// Removes a group.
-    XGroupDestroy = 240, Write, QUEUED;
+    XGroupDestroy = 240, Write, QUEUED | FREES;
     /// Gives a group a consumer.
     XGroupCreateConsumer = 241, Write;
     /// Removes a consumer, and what is pending for it.
-    XGroupDelConsumer = 242, Write, WALKS;
+    XGroupDelConsumer = 242, Write, WALKS | FREES;
     /// Delivers entries of one stream to a consumer.
-    XReadGroup = 243, Write, MANY;
+    XReadGroup = 243, Write, MANY | FREES;
     /// Notes that entries are no longer pending.
-    XAck = 244, Write, WALKS;
+    XAck = 244, Write, WALKS | FREES;
     /// Hands certain pending entries to another consumer.
-    XClaim = 245, Write, MANY;
+    XClaim = 245, Write, MANY | FREES;
     /// Hands those to it that have been pending for long.
-    XAutoClaim = 246, Write, MANY;
+    XAutoClaim = 246, Write, MANY | FREES;
     /// Describes what is pending for a group.
     XPending = 247, Read, MANY;
     /// Describes a stream.

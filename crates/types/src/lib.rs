@@ -23,6 +23,7 @@ pub mod key_event;
 pub mod limit_errors;
 pub mod log_limiter;
 mod marks;
+mod memory_pressure;
 mod packed_form;
 pub mod program;
 pub mod request;
@@ -35,5 +36,6 @@ pub mod wire;
 
 pub use database_map::DatabaseMap;
 pub use item_size::item_fits;
+pub use memory_pressure::MemoryPressure;
 pub use packed_form::PackedForm;
 pub use value_type::ValueType;

@@ -81,6 +81,16 @@ impl Operation<'_> {
         }
     }
 
+    /// Whether it may take more memory than it frees.
+    pub fn may_grow(&self) -> bool {
+        match self {
+            Operation::Get(get) => get.vivify.is_some(),
+            Operation::Delete(_) => false,
+            Operation::Store(_) | Operation::Arithmetic(_) => true,
+            Operation::Call(call) => call.function.may_grow(),
+        }
+    }
+
     /// What it does to the item, beyond the side effects of reading. A read that would take a lease is
     /// one, although it [may change](Self::may_change) the item: whether it does is known only when the
     /// newest record is found.

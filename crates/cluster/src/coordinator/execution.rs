@@ -6,8 +6,9 @@ use crate::amendment::Draft;
 use crate::record::Record;
 use crate::store::ReplicaStore;
 use crate::version::Version;
-use ringlane_types::codec;
 use ringlane_types::request::{Operation as Command, Request, Response};
+use ringlane_types::time::Instant;
+use ringlane_types::{MemoryPressure, codec};
 
 impl Coordinator {
     /// Executes a write under `version`, on the record `base` if it is guarded. False if it has
@@ -20,6 +21,9 @@ impl Coordinator {
         version: Version,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
+        if !self.full_replicas.is_empty() && self.refuse_for_memory(task, turn.now) {
+            return false;
+        }
         self.execute(task, version, turn);
         let Some(written) = turn.held(task.key.get()).filter(|it| it.version == version) else {
             return false;
@@ -34,6 +38,33 @@ impl Coordinator {
             }
         }
         true
+    }
+
+    /// Makes `OOM` the reply to a write that could grow a key of a full replica.
+    #[cold]
+    fn refuse_for_memory(&self, task: &mut Task, now: Instant) -> bool {
+        let request = codec::decode_request(&task.request).expect("checked at first");
+        let is_refused = self.lacks_replica_memory(&request, MemoryPressure::Normal, now);
+        if is_refused {
+            task.response.clear();
+            codec::append_response(&Response::OutOfMemory, &mut task.response);
+        }
+        is_refused
+    }
+
+    /// Whether `request` could grow a key whose replicas have more than the `tolerated` pressure.
+    #[inline]
+    pub(super) fn lacks_replica_memory(
+        &self,
+        request: &Request<'_>,
+        tolerated: MemoryPressure,
+        now: Instant,
+    ) -> bool {
+        let key = request.full_key();
+        !self.full_replicas.is_empty()
+            && request.operation.may_grow()
+            && self.full_replicas.pressure_on(key, self.point_of(key), &self.topology, now)
+                > tolerated
     }
 
     /// Keeps the amendment of the request that has just left a large collection.

@@ -112,6 +112,7 @@ impl Coordinator {
                 turn.effects.publish(kind, channel, message);
             }
             NodeMessage::Wait(ref note) => Self::take_wait_note(from, note.clone(), turn.effects),
+            NodeMessage::Memory(pressure) => self.full_replicas.on_notice(from, pressure, turn.now),
             NodeMessage::Track => self.track(from, turn.now, turn.effects),
             NodeMessage::Changed { key } => self.changed(key, turn.now, turn.effects),
             _ => self.counters.malformed += 1,
@@ -300,7 +301,18 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> WriteOutcome {
         let merged = turn.store.merge(key, record, turn.now);
+        self.announce_memory(turn);
         self.outcome_of_merge(merged, (from, key), record, turn.now)
+    }
+
+    /// Tells the coordinators if this core has become full, or has room again.
+    #[inline]
+    pub(super) fn announce_memory<S: ReplicaStore, O: Effects>(
+        &mut self,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let (pressure, timers) = (turn.store.memory_pressure(), &mut self.timers);
+        self.full_replicas.announce(pressure, &self.topology, timers, turn.now, turn.effects);
     }
 
     /// What it means for a write that its record was `merged` so.

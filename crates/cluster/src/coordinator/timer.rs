@@ -27,6 +27,8 @@ pub(super) enum Timer {
     Slices,
     /// An intent is in doubt, or its recovery continues.
     Recovery,
+    /// A full core repeats its notice.
+    Memory,
     /// Hints are to be sent, or will be too old.
     Hints,
 }

@@ -54,6 +54,8 @@ pub(super) struct Transaction {
     pub is_single_write: bool,
     /// How often replicas were sent records that they lacked.
     pub repairs: u8,
+    /// Whether the first write of this run frees memory. The others may then use the overdraft.
+    pub frees_first: Option<bool>,
 }
 
 /// One of them.

@@ -6,6 +6,7 @@ use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
 use super::{LeaveMessage, WaitNote};
+use ringlane_types::MemoryPressure;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -103,6 +104,8 @@ pub enum NodeMessage<'b> {
         /// The databases and versions; empty if the sender only needs the reply.
         flushed: Flushed,
     },
+    /// The sending core's memory pressure. Link version 18 introduced it.
+    Memory(MemoryPressure),
     /// The sender has applied a [`NodeMessage::FlushRequest`].
     FlushReply {
         /// The ticket of the request.
@@ -240,6 +243,7 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(*ticket);
                 flushed.write(out);
             }
+            NodeMessage::Memory(pressure) => out.put(&[NODE_TAGS + 163, *pressure as u8]),
             NodeMessage::FlushReply { ticket, newest } => {
                 out.put_u8(NODE_TAGS + 161);
                 out.put_u64(*ticket);
@@ -347,6 +351,10 @@ impl<'b> NodeMessage<'b> {
             160 => {
                 let (ticket, flushed) = (reader.u64()?, Flushed::read(&mut reader)?);
                 NodeMessage::FlushRequest { ticket, flushed }
+            }
+            163 => {
+                let pressure = MemoryPressure::ALL.get(usize::from(reader.u8()?));
+                NodeMessage::Memory(*pressure.ok_or(CodecError::Unknown)?)
             }
             161 => {
                 NodeMessage::FlushReply { ticket: reader.u64()?, newest: Version(reader.u64()?) }

@@ -89,6 +89,7 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
             hot: &[],
         },
         NodeMessage::FlushRequest { ticket: 1, flushed: crate::flushed::Flushed::NOTHING },
+        NodeMessage::Memory(ringlane_types::MemoryPressure::Critical),
         NodeMessage::FlushReply { ticket: 1, newest: Version(2) },
         NodeMessage::Clock { time: Version(1 << 20).instant(), system: Version(2 << 20).instant() },
         NodeMessage::Pull { epoch: 1, cursor: 2, bytes_max: 3 },

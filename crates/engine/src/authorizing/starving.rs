@@ -5,17 +5,15 @@
 use crate::{Asked, Batch, BoundedOutput, Engine, Outbox, Session, WORK_WEIGHT};
 use ringlane_protocol::resp::{OUT_OF_MEMORY, RespDecoder, TransactionCommand};
 use ringlane_protocol::{Answer, Decoder, ReplyForm, Step};
-use ringlane_types::request::{Operation, Response};
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
 
 fn may_grow(Asked { request, reply, .. }: &Asked<'_>) -> bool {
-    match (reply.form, &request.operation) {
-        (ReplyForm::Resp(form), _) => form.command.may_grow(),
-        (_, Operation::Get(get)) => get.vivify.is_some(),
-        (_, Operation::Delete(_)) => false,
-        (_, operation) => operation.may_change(),
+    match reply.form {
+        ReplyForm::Resp(form) => form.command.may_grow(),
+        _ => request.operation.may_grow(),
     }
 }
 

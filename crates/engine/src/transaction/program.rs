@@ -416,6 +416,7 @@ impl Engine {
             self.shard.lend_call(unfinished.take().unwrap_or_else(LongCall::sliced));
         }
         let here = place_of(parts, self.config.core);
+        parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
         self.perform_undoably(&mut parts[here].undo, &request, now, |response| match response {
             Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. } => {}
             response => {

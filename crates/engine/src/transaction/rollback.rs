@@ -7,7 +7,7 @@
 use super::messages::encoded;
 use super::{Pause, Transaction, Verdict};
 use crate::Engine;
-use ringlane_shard::UndoLog;
+use ringlane_shard::{Overdraft, UndoLog};
 use ringlane_types::data::Data;
 use ringlane_types::limit_errors::{LONG_REPLY, allows_long_reply};
 use ringlane_types::request::{Operation, Request, Response};
@@ -58,6 +58,9 @@ impl Engine {
     ) {
         if request.operation.may_change() {
             self.shard.save_for_undo(undo, request, now);
+            self.shard.allow_overdraft(*undo.overdraft.get_or_insert_with(|| {
+                if request.operation.may_grow() { Overdraft::None } else { Overdraft::Transaction }
+            }));
         }
         if let Operation::Call(call) = &request.operation
             && call.allowance.is_limited()
@@ -67,6 +70,7 @@ impl Engine {
         }
         self.perform_alone(request, now, answer);
         self.shard.raise_reply_limit(0);
+        self.shard.allow_overdraft(Overdraft::None);
     }
 
     /// Aborts a transaction whose last write has filled the undo log.

@@ -10,15 +10,11 @@ impl RespCommand {
         match self {
             FunctionLoad | FunctionRestore => true,
             Del | Unlink | DelIfEq | GetDel | GetEx | Rename | RenameNx | Move => false,
-            Expire | PExpire | ExpireAt | PExpireAt | Persist | HDel | HPersist => false,
-            HExpire | HPExpire | HExpireAt | HPExpireAt => false,
-            LPop | RPop | LRem | LTrim | LMPop | BLPop | BRPop | BLMPop => false,
-            SRem | SPop | SMove | ZRem | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => {
-                false
-            }
-            ZPopMin | ZPopMax | ZMPop | BZPopMin | BZPopMax | BZMPop => false,
+            Expire | PExpire | ExpireAt | PExpireAt | Persist | SMove => false,
+            LMPop | BLPop | BRPop | BLMPop | ZMPop | BZPopMin | BZPopMax | BZMPop => false,
             XDel | XTrim | XReadGroup | XAck | XClaim | XAutoClaim => false,
             XGroupSetId | XGroupDestroy | XGroupDelConsumer => false,
+            _ if self.spec().function.is_some_and(|function| !function.may_grow()) => false,
             _ => self.spec().command.access_max > Access::Read && !self.runs_script(),
         }
     }

@@ -138,9 +138,9 @@ impl Shard {
         self.drop_record(request.key, request.hash);
         // The item was counted before, so the limit on items does not apply.
         let items_max = std::mem::replace(&mut self.items_max, u64::MAX);
-        let may_overdraw = self.allow_overdraft(true);
+        let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
         let has_room = self.make_index_room(request.hash, now);
-        self.allow_overdraft(may_overdraw);
+        self.allow_overdraft(overdraft);
         self.items_max = items_max;
         if !has_room {
             return false;

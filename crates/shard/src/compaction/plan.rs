@@ -71,7 +71,7 @@ impl Shard {
 
     /// Whether enough memory is in free chunks to justify using chunks that are too large.
     pub(super) fn is_fragmented(&self) -> bool {
-        let is_cache = self.has_volatile_victims() && !self.compaction.may_overdraw;
+        let is_cache = self.has_volatile_victims() && !self.may_overdraw();
         let divisor = if is_cache { FULL_DIVISOR_EVICTING } else { FULL_DIVISOR };
         self.is_last_resort() || self.free_chunk_bytes() > self.slab.limit_bytes() as u64 / divisor
     }

@@ -7,13 +7,13 @@ use crate::coordinator::attempts::Held;
 use crate::record::{Record, RecordBuf};
 use ringlane_functions::Chain;
 use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::codec;
 use ringlane_types::data::{Data, NextPart};
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, abort_reason, allows_long_reply};
 use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Allowance, Get, Operation as Command, Request, Response};
 use ringlane_types::transaction::{Expected, Link, Role, TransactionStep, absence, seen_in};
+use ringlane_types::{MemoryPressure, codec};
 
 mod copying;
 mod programs;
@@ -281,6 +281,12 @@ impl Coordinator {
         }
         let (start, bytes_before) = (responses.len(), state.undo_bytes());
         if request.operation.may_change() {
+            let frees_first =
+                *work.transaction.frees_first.get_or_insert(!request.operation.may_grow());
+            let tolerated = if frees_first { MemoryPressure::Full } else { MemoryPressure::Normal };
+            if self.lacks_replica_memory(request, tolerated, turn.now) {
+                return Err(Refusal::NoMemory);
+            }
             if state.prior.is_none() {
                 let held = self.attempts.disclose(key, turn.store, turn.now);
                 let prior = RecordBuf::copied(&held.unwrap_or(Record::deleted(Version::NONE)));
@@ -290,7 +296,9 @@ impl Coordinator {
                 state.prior = Some(prior);
             }
             let had_collection = turn.held(key).is_some_and(|held| held.is_collection);
+            turn.store.allow_overdraft(frees_first);
             self.execute_request(&mut { *request }, work.version, responses, turn);
+            turn.store.allow_overdraft(false);
             let draft = state.draft.get_or_insert_with(|| Draft::new(state.known));
             draft.add((&request.operation, &responses[start..]), had_collection, turn.store);
             let bytes_max = self.settings.transaction_bytes_max;

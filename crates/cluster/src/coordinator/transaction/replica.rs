@@ -361,6 +361,7 @@ impl Coordinator {
                 .unwrap_or_else(|| turn.store.merge(key, &part, turn.now)),
             false => turn.store.amend_further(key, &part, turn.now),
         };
+        self.announce_memory(turn);
         match (merged, next) {
             (Merged::Stored, Some(next)) => {
                 *repeated = next;

@@ -189,7 +189,10 @@ impl Coordinator {
         let mut done = Ok(());
         match (run.stage, at) {
             (Stage::Preparing, Some(at)) => self.prepare_key(run, (work, at), task, turn),
-            (Stage::Preparing, None) => done = self.end_preparation(run, task, turn),
+            (Stage::Preparing, None) => {
+                work.transaction.frees_first = None;
+                done = self.end_preparation(run, task, turn);
+            }
             (Stage::Performing, _) => done = self.perform_stage(run, work, task, turn),
             (Stage::Collecting, Some(at)) => done = self.collect_key((work, at), task, turn),
             (Stage::Collecting, None) => {

@@ -1,7 +1,9 @@
 //! A full shard fits into the same limit after a restart.
 
 use super::*;
+use crate::Overdraft;
 use ringlane_seeded::prelude::*;
+use ringlane_types::MemoryPressure;
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(2, 32), max_shrink_iters: 0, ..ProptestConfig::default() })]
@@ -49,13 +51,13 @@ fn a_shard_full_of_long_values_reloads() {
 fn an_overdraft_is_bounded_and_is_returned_after_deletions() {
     let mut bench = Bench::new(Eviction::None, 4 * MIB, 1).with_addresses();
     let count = bench.fill("a", 1000);
-    assert!(!bench.shard.is_overdrawn());
-    bench.shard.allow_overdraft(true);
+    assert_eq!(bench.shard.memory_pressure(), MemoryPressure::Normal);
+    bench.shard.allow_overdraft(Overdraft::Restore);
     let borrowed = bench.fill("b", 1000);
-    bench.shard.allow_overdraft(false);
+    bench.shard.allow_overdraft(Overdraft::None);
     bench.settle();
     assert_eq!(bench.shard.gauges().pages_used, 64 + 16);
-    assert!(bench.shard.is_overdrawn() && !bench.set("c", 1000));
+    assert!(bench.shard.memory_pressure() == MemoryPressure::Critical && !bench.set("c", 1000));
     Bench::new(Eviction::None, 4 * MIB, 2).with_addresses().load(&bench.save(|_| {}));
 
     (0..count).step_by(2).for_each(|number| bench.delete(&format!("a{number}")));

@@ -1,0 +1,94 @@
+//! Backpressure from replicas that are full and cannot evict.
+//!
+//! A replica cannot refuse a write for lack of memory: the coordinator has already executed it. The
+//! replica exceeds its limit instead and tells all coordinators, which then refuse writes that would
+//! grow its keys.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Effects;
+use super::timer::{Timer, Timers};
+use super::topology::Topology;
+use crate::link::Peer;
+use crate::message::NodeMessage;
+use ringlane_ring::Point;
+use ringlane_types::MemoryPressure;
+use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
+
+/// The first link version with [`NodeMessage::Memory`].
+const LINK_VERSION: u16 = 18;
+/// How often a full core checks its memory and repeats its notice.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(100);
+/// A notice expires, so that a dead replica blocks no writes.
+const NOTICE_LIFETIME: Duration = Duration::from_secs(2);
+
+/// The memory pressure of this core and of the cores of other nodes.
+#[derive(Debug, Default)]
+pub(super) struct FullReplicas {
+    announced: MemoryPressure,
+    /// The pressure of each full core, and when its notice expires.
+    peers: BTreeMap<Peer, (MemoryPressure, Instant)>,
+}
+
+impl FullReplicas {
+    /// Tells all cores of the other nodes about this core's `pressure`, if that is due.
+    #[inline]
+    pub(super) fn announce(
+        &mut self,
+        pressure: MemoryPressure,
+        topology: &Topology,
+        timers: &mut Timers,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        let is_full = pressure != MemoryPressure::Normal;
+        if pressure != self.announced || is_full && timers.is_due(Timer::Memory, now) {
+            self.announced = pressure;
+            timers.set(Timer::Memory, is_full.then(|| now.after(NOTICE_INTERVAL)));
+            broadcast(pressure, topology, effects);
+        }
+    }
+
+    /// Handles the notice of another node's core.
+    pub(super) fn on_notice(&mut self, from: Peer, pressure: MemoryPressure, now: Instant) {
+        self.peers.retain(|peer, (_, until)| *peer != from && *until > now);
+        if pressure != MemoryPressure::Normal {
+            self.peers.insert(from, (pressure, now.after(NOTICE_LIFETIME)));
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.peers.is_empty()
+    }
+
+    /// The highest pressure among the other replicas of `key`, which is at `point`.
+    #[cold]
+    pub(super) fn pressure_on(
+        &self,
+        key: Key<'_>,
+        point: Point,
+        topology: &Topology,
+        now: Instant,
+    ) -> MemoryPressure {
+        let notice_of = |(node, _)| self.peers.get(&topology.peer(node, key)?);
+        let notices = topology.members(point).into_iter().filter_map(notice_of);
+        notices.filter(|(_, until)| *until > now).map(|it| it.0).max().unwrap_or_default()
+    }
+}
+
+#[cold]
+fn broadcast(pressure: MemoryPressure, topology: &Topology, effects: &mut impl Effects) {
+    if topology.view().is_none_or(|view| view.roster().link_version() < LINK_VERSION) {
+        return;
+    }
+    for (node, facts) in topology.linked() {
+        for core in 0..facts.core_count {
+            if let Some(out) = effects.request_buffer(Peer { node, core }, 0).open() {
+                NodeMessage::Memory(pressure).write(out);
+            }
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! How full a shard is that cannot evict.
+
+/// Which writes a shard has no memory for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MemoryPressure {
+    /// The shard is within its limit, or evicts.
+    #[default]
+    Normal,
+    /// Data may grow only in a transaction whose first write frees memory.
+    Full,
+    /// No data may grow.
+    Critical,
+}
+
+impl MemoryPressure {
+    /// All levels, in the order of their codes.
+    pub const ALL: [Self; 3] = [Self::Normal, Self::Full, Self::Critical];
+}
