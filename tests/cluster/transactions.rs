@@ -6,7 +6,7 @@ use ringlane_harness::cluster::Cluster;
 use ringlane_harness::resp::command;
 use ringlane_harness::{Client, wait_for};
 
-use crate::THREE_COPIES;
+use crate::{LONG_TIMEOUTS, THREE_COPIES};
 
 const BANKS: usize = 8;
 
@@ -153,4 +153,45 @@ fn a_watched_key_that_comes_and_goes_through_another_node_has_changed() {
         let told = say(&mut watcher, &["MULTI", &format!("SET {key}:beside mine"), "EXEC"]);
         assert_eq!(told, [["+OK"], ["*-1"]][round % 2]);
     }
+}
+
+#[test]
+fn mset_and_del_on_one_tag_are_atomic() {
+    let cluster = Cluster::form(4, &[&THREE_COPIES[..], &LONG_TIMEOUTS].concat());
+    let keys = Vec::from_iter((0..40).map(|number| format!("{{t}}{number}")));
+    let work = |mut client: Client, value: usize| {
+        let pairs = Vec::from_iter(keys.iter().map(|key| format!("{key} {value}")));
+        for _ in 0..50 {
+            say(&mut client, &[&format!("MSET {}", pairs.join(" "))]);
+            let values = say(&mut client, &["MULTI", &format!("MGET {}", keys.join(" ")), "EXEC"]);
+            assert!(values.iter().all(|it| *it == values[0]), "{values:?}");
+            let deleted = say(&mut client, &[&format!("DEL {}", keys.join(" "))]);
+            assert!(deleted == [":0"] || deleted == [":40"], "{deleted:?}");
+        }
+    };
+    std::thread::scope(|scope| {
+        for (value, client) in cluster.up().map(|node| node.client()).enumerate() {
+            scope.spawn(move || work(client, value));
+        }
+    });
+    let client = &mut cluster.nodes[0].client();
+    let too_long = format!("MSET {{t}}a 1 {{t}}b {}", "x".repeat((1 << 20) + 1));
+    assert!(say(client, &[&too_long])[0].starts_with("-ERR"));
+    assert_eq!(say(client, &["EXISTS {t}a"]), [":0"]);
+    let nested = ["MULTI", "MSET {t}a 1 {t}b 2", "UNLINK {t}a {t}b {t}a", "EXEC"];
+    assert_eq!(say(client, &nested), ["+OK", ":2"]);
+}
+
+#[test]
+fn del_of_more_data_than_a_transaction_holds_deletes_key_by_key() {
+    let flags = [&THREE_COPIES[..], &LONG_TIMEOUTS, &["--operation-memory", "16MiB"]].concat();
+    let cluster = Cluster::form(3, &flags);
+    let client = &mut cluster.nodes[0].client();
+    let keys = Vec::from_iter((0..120).map(|number| format!("{{t}}{number}")));
+    for key in &keys {
+        assert_eq!(say(client, &[&format!("SET {key} {}", "x".repeat(100_000))]), ["+OK"]);
+    }
+    let delete = format!("DEL {}", keys.join(" "));
+    assert!(say(client, &["MULTI", &delete, "EXEC"])[0].ends_with("nothing was performed"));
+    assert_eq!(say(client, &[&delete]), [":120"]);
 }

@@ -431,8 +431,11 @@ impl Config {
             let consistency = Consistency::from_code(code as u8).expect("codes count from 0");
             (replication.reads_for(consistency), replication.writes_for(consistency))
         });
+        let strict = self.cluster.as_ref().filter(|_| replication.is_strict());
         Limits {
             quorums,
+            atomic_write_bytes_max: strict
+                .map_or(0, |it| it.transaction_bytes_max(self.item_bytes_max)),
             item_bytes_max: self.item_bytes_max,
             line_bytes_max: self.queues.line_bytes_max as usize,
             multiget_line_bytes_max: self.queues.multiget_line_bytes_max as usize,

@@ -94,6 +94,8 @@ pub struct Transaction {
     /// It is a single request of a pipeline.
     is_lone: bool,
     in_cluster: lone_in_cluster::LoneInCluster,
+    /// If it is too large to replicate as a unit, its keys are written one by one.
+    may_split_by_key: bool,
     /// That of its reads, if it fans out.
     consistency: Consistency,
     /// It is an attempt of the wait with this number.
@@ -258,6 +260,7 @@ impl Transaction {
             number: 0,
             is_inspection,
             is_lone: false,
+            may_split_by_key: false,
             in_cluster: Default::default(),
             consistency: Consistency::Configured,
             wait: None,
@@ -331,11 +334,10 @@ impl Transaction {
         codec::decode_response(message).expect(OWN)
     }
 
-    /// The first answer that reports a store that has failed.
-    fn failure(&self) -> Option<Response<'_>> {
+    /// The answers of all parts.
+    fn responses(&self) -> impl Iterator<Item = Response<'_>> {
         let answers = self.parts.iter().flat_map(|part| part.answers.iter());
-        let mut responses = answers.map(|message| codec::decode_response(message).expect(OWN));
-        responses.find(|response| !matches!(response, Response::Stored { .. }))
+        answers.map(|message| codec::decode_response(message).expect(OWN))
     }
 
     /// Makes it ready to travel, with room for this many bytes of answers.

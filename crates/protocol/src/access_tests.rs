@@ -66,9 +66,10 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                 TransactionCommand::Transfer(Transfer { target: None, .. }) => {
                     (consumed, Access::Read)
                 }
-                TransactionCommand::StoreIfNone(_) | TransactionCommand::Transfer(_) => {
-                    (consumed, Access::Write)
-                }
+                TransactionCommand::StoreIfNone(_)
+                | TransactionCommand::StoreAll(_)
+                | TransactionCommand::DeleteAll(_)
+                | TransactionCommand::Transfer(_) => (consumed, Access::Write),
             },
             Step::Admin { consumed, command, reply } => {
                 let needed = match command {

@@ -23,6 +23,9 @@ pub struct Limits {
     pub body_bytes_streamed: u32,
     /// Most bytes of commands that a connection may collect for one transaction.
     pub transaction_bytes_max: usize,
+    /// `MSET`, `DEL` and `UNLINK` on one hash tag are transactions up to this length. Zero outside
+    /// a strict cluster.
+    pub atomic_write_bytes_max: usize,
     /// Number of databases that can be selected, 1 to
     /// [`Database::COUNT_MAX`].
     pub databases: u8,
@@ -41,6 +44,7 @@ impl Default for Limits {
             words_max: Self::WORDS_MOST,
             body_bytes_streamed: 16 << 10,
             transaction_bytes_max: 8 << 20,
+            atomic_write_bytes_max: 0,
             databases: Database::COUNT_MAX as u8,
             pinned: Databases::NONE,
             quorums: [(1, 1); Consistency::COUNT],

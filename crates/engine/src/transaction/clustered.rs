@@ -21,7 +21,7 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Allowance, Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{
-    Role, STEPS_MAX, TransactionOutcome, TransactionStep, answers_in, seen_in,
+    Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, answers_in, seen_in,
 };
 
 /// Requests of a transaction that is split; sorting them by their tags is one piece of work.
@@ -100,10 +100,19 @@ enum TagState {
 
 impl Asking {
     fn of<'r>(steps: impl Iterator<Item = TransactionStep<'r>>, pinned: Databases) -> Self {
+        Self::grouped(steps, pinned, |key| key.tag(pinned))
+    }
+
+    /// One request to the coordinator for each group of keys.
+    fn grouped<'r>(
+        steps: impl Iterator<Item = TransactionStep<'r>>,
+        pinned: Databases,
+        group_of: impl Fn(Key<'r>) -> &'r [u8],
+    ) -> Self {
         let (mut asking, mut numbers) = (Self { pinned, ..Self::default() }, HashMap::new());
         for step in steps {
             let number =
-                *numbers.entry(step.request.full_key().tag(pinned)).or_insert(asking.tags.len());
+                *numbers.entry(group_of(step.request.full_key())).or_insert(asking.tags.len());
             if number == asking.tags.len() {
                 asking.tags.push(Tag::default());
             }
@@ -145,6 +154,13 @@ impl TagState {
             None if response.is_performed() => Self::failed(response),
             None => Self::failed(&Response::Uncertain),
         }
+    }
+
+    /// Whether the transaction was refused for its size, and had no effect.
+    fn is_too_large(&self) -> bool {
+        let Self::Failed(failure) = self else { return false };
+        let failure = codec::decode_response(failure).expect(OWN);
+        matches!(failure, Response::Data(Data(TOO_LARGE | TOO_LONG)))
     }
 
     fn failed(response: &Response<'_>) -> Self {
@@ -350,6 +366,12 @@ impl Engine {
     /// All tags of the due part have been answered. Returns the core that the transaction goes to; `None` if it
     /// has more to ask here.
     fn end_part(&mut self, transaction: &mut Transaction) -> Option<u32> {
+        let part = &mut transaction.parts[0];
+        if transaction.may_split_by_key && part.asking.tags[0].state.is_too_large() {
+            transaction.may_split_by_key = false;
+            part.asking = Asking::grouped(part.steps(), self.pinned, |key| key.bytes);
+            return None;
+        }
         transaction.judge_part();
         if transaction.parts[0].asking.is_copying {
             let tag = transaction.parts[0].asking.tags.first_mut().expect("it has asked");

@@ -18,7 +18,7 @@ use super::transfer::{COMPARED_BYTES_MAX, Transfer, event_of};
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming};
 use ringlane_protocol::pipeline::Claim;
-use ringlane_protocol::resp::{Collected, RespDecoder, RespForm, TransactionCommand, Watched};
+use ringlane_protocol::resp::{RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, Decoder, Output, Reply, ReplyForm};
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::KeyHash;
@@ -70,6 +70,10 @@ enum Purpose {
     Watch,
     /// MSETNX.
     StoreIfNone,
+    /// MSET on one hash tag of a strict cluster.
+    StoreAll,
+    /// DEL or UNLINK, likewise.
+    DeleteAll,
     /// RENAME and its like.
     Transfer,
     /// LMOVE and its like.
@@ -243,28 +247,28 @@ impl Engine {
         let database = decoder.database();
         let mut transfer = None;
         let mut transaction = Transaction::new(outbox.asker(0), false);
-        let (purpose, commands, count, watched) = match command {
+        let (mut count, mut watched) = (0, Vec::new());
+        let (purpose, commands) = match command {
             TransactionCommand::Execute => {
-                let Collected { commands, count, watched, .. } = *decoder.take_collected();
-                (Purpose::Execute, commands, count, watched)
+                let collected = *decoder.take_collected();
+                (count, watched) = (collected.count, collected.watched);
+                (Purpose::Execute, collected.commands)
             }
-            TransactionCommand::Watch(Arguments(keys)) => {
-                (Purpose::Watch, keys.to_vec(), 0, Vec::new())
-            }
-            TransactionCommand::StoreIfNone(Arguments(pairs)) => {
-                (Purpose::StoreIfNone, pairs.to_vec(), 0, Vec::new())
-            }
+            TransactionCommand::Watch(keys) => (Purpose::Watch, keys.0.to_vec()),
+            TransactionCommand::StoreIfNone(pairs) => (Purpose::StoreIfNone, pairs.0.to_vec()),
+            TransactionCommand::StoreAll(pairs) => (Purpose::StoreAll, pairs.0.to_vec()),
+            TransactionCommand::DeleteAll(keys) => (Purpose::DeleteAll, keys.0.to_vec()),
             TransactionCommand::Program(call) => {
                 self.plan_call(&mut transaction, call, database);
                 transaction.leave_program_alone();
                 transaction.consistency =
                     ReplyForm::Resp(form).consistency(transaction.consistency);
-                (Purpose::Program, call.arguments.0.to_vec(), 0, Vec::new())
+                (Purpose::Program, call.arguments.0.to_vec())
             }
             TransactionCommand::Script(..) => unreachable!("it may begin at once"),
             TransactionCommand::Transfer(asked) => {
                 transfer = Some(self.transfer_of(&asked, form, context));
-                (Purpose::Transfer, asked.sources.0.to_vec(), 0, Vec::new())
+                (Purpose::Transfer, asked.sources.0.to_vec())
             }
         };
         let mut refuse = |text: &[u8]| {
@@ -288,6 +292,7 @@ impl Engine {
             answer_bytes_max = answer_bytes_max.min(COMPARED_BYTES_MAX);
         }
         transaction.is_inspection = matches!(purpose, Purpose::Watch | Purpose::Transfer);
+        transaction.may_split_by_key = matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll);
         (transaction.transfer, transaction.room_max) = (transfer, answer_bytes_max);
         session.upcoming = Upcoming::Transaction(Box::new(Execution {
             purpose,

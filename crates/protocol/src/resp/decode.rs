@@ -105,6 +105,8 @@ impl Facts {
     const PAUSES: u8 = 4;
     /// The number of words behind the long value that is arriving.
     const WORDS_BEHIND: u8 = 7 << 3;
+    /// The command that is being decoded belongs to a transaction or script.
+    const NESTED: u8 = 64;
 
     #[inline]
     fn has(self, fact: u8) -> bool {

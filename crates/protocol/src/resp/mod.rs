@@ -58,6 +58,10 @@ pub enum TransactionCommand<'b> {
     Watch(Arguments<'b>),
     /// MSETNX: store the values of these keys, unless one of the keys has one.
     StoreIfNone(Arguments<'b>),
+    /// MSET on one hash tag: store the values of these keys.
+    StoreAll(Arguments<'b>),
+    /// DEL or UNLINK on one hash tag: delete these keys.
+    DeleteAll(Arguments<'b>),
     /// RENAME and its like: store what comes of other keys' values.
     Transfer(Transfer<'b>),
     /// LMOVE, SINTER and their like.

@@ -324,7 +324,7 @@ impl Coordinator {
     }
 
     /// Most bytes of a transaction's keys, of what replicas are to be sent, and of what is kept to undo it.
-    fn run_bytes_max(&self) -> usize {
+    pub(super) fn run_bytes_max(&self) -> usize {
         (self.settings.operation_bytes_max / 2).max(2 * self.settings.effect_bytes_max)
     }
 

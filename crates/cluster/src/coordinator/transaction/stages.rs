@@ -252,7 +252,8 @@ impl Coordinator {
             return Err(Refusal::Overtaken);
         }
         if self.holds_too_much(task.asked.origin, run.value_bytes) || self.are_intents_full() {
-            return Err(Refusal::Busy);
+            let could_fit = run.value_bytes <= self.run_bytes_max();
+            return Err(if could_fit { Refusal::Busy } else { Refusal::TooLarge });
         }
         self.check_steps(steps_in(task), task.allowance().0 as usize, turn)?;
         run.enter(Stage::Performing);

@@ -54,8 +54,9 @@ impl Engine {
         }
         match purpose {
             Purpose::Execute if is_changed => encode_no_list(*form, out),
-            Purpose::StoreIfNone => {
-                self.answer_store(*form, is_changed, transaction, now, out);
+            Purpose::StoreIfNone if is_changed => out.bytes(b":0\r\n"),
+            Purpose::StoreIfNone | Purpose::StoreAll | Purpose::DeleteAll => {
+                self.answer_writes(*form, *purpose, transaction, now, out);
             }
             Purpose::Transfer => {
                 let transfer = transaction.transfer.as_ref().expect("it is one");
@@ -204,21 +205,27 @@ impl Engine {
         ControlFlow::Continue(())
     }
 
-    /// Answers MSETNX.
-    fn answer_store(
+    /// Replies to MSETNX, MSET or DEL.
+    fn answer_writes(
         &mut self,
         form: RespForm,
-        is_changed: bool,
-        transaction: &mut Transaction,
+        purpose: Purpose,
+        transaction: &Transaction,
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
-        if is_changed {
-            return out.bytes(b":0\r\n");
+        let mut deleted = 0_u32;
+        for response in transaction.responses() {
+            match response {
+                Response::Stored { .. } | Response::NotFound => {}
+                Response::Deleted => deleted += 1,
+                failure => return self.answer_failure(form, &failure, now, out),
+            }
         }
-        match transaction.failure() {
-            None => out.bytes(b":1\r\n"),
-            Some(failure) => self.answer_failure(form, &failure, now, out),
+        match purpose {
+            Purpose::StoreAll => out.bytes(b"+OK\r\n"),
+            Purpose::StoreIfNone => out.bytes(b":1\r\n"),
+            _ => out.bytes(format!(":{deleted}\r\n").as_bytes()),
         }
     }
 

@@ -10,7 +10,7 @@ use ringlane_protocol::{Answer, Context, Reply, ReplyForm, Step};
 use ringlane_types::command::Access;
 use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
-use ringlane_types::request::{Get, Operation, Request, Store};
+use ringlane_types::request::{Delete, Get, Operation, Request, Store};
 use ringlane_types::time::Deadline;
 use ringlane_types::transaction::Seen;
 
@@ -44,6 +44,7 @@ impl Engine {
             Purpose::Watch | Purpose::Transfer | Purpose::Program | Purpose::Script => {
                 return false;
             }
+            Purpose::StoreAll | Purpose::DeleteAll => return false,
             Purpose::Execute => {
                 let Some(Watched { key, hash, seen }) = watched.pop() else { return false };
                 let request = Request { key: &key, hash, operation: Operation::Get(Get::INSPECT) };
@@ -91,7 +92,9 @@ impl Engine {
             transaction.read_value(self.owner(&request), key, request.hash);
             return true;
         }
-        if *purpose == Purpose::StoreIfNone {
+        if *purpose == Purpose::DeleteAll {
+            request.operation = Operation::Delete(Delete::default());
+        } else if matches!(purpose, Purpose::StoreIfNone | Purpose::StoreAll) {
             let value = take_word(commands, position).expect("pairs");
             let store = Store { refusal_removes: false, ..Store::set(value) };
             request.operation = Operation::Store(store);

@@ -3,12 +3,14 @@
 
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::line::{first_word_end, take_from_line};
-use super::{Decoded, RespDecoder, is_key, request, stored};
-use crate::resp::{RespCommand, RespForm};
+use super::{Decoded, Facts, RespDecoder, is_key, request, stored};
+use crate::resp::{RespCommand, RespForm, TransactionCommand};
 use crate::{Context, Reply, ReplyForm, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Categories, Gather};
+use ringlane_types::key::Key;
 use ringlane_types::request::{Body, Delete, Get, Operation, Store};
+use ringlane_types::transaction::STEPS_MAX;
 
 /// The keys of a command that are still to be requested. Packed: a connection has no byte to spare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +96,13 @@ impl RespDecoder {
             return Err(wrong_number(command));
         }
         let count = (words / step) as u32;
+        if consumed <= context.limits.atomic_write_bytes_max
+            && (2..STEPS_MAX).contains(&(count as usize))
+            && !self.facts.has(Facts::NESTED)
+            && let Some(write) = call.as_atomic_write()
+        {
+            return Ok(call.transact(write));
+        }
         let on_line = input[0] != b'*';
         let from = if on_line { first_word_end(input) } else { consumed - arguments.0.len() };
         Ok(self.next_key(KeysLeft { command, count, left: count, on_line }, input, from, context))
@@ -139,5 +148,21 @@ impl RespDecoder {
         let list = if command == RespCommand::MGet && left == count { count } else { 0 };
         let form = RespForm { list, ..RespForm::new(command, self.is_version3()) };
         request(key, operation, form.among_keys(left == count, left == 1), consumed, context)
+    }
+}
+
+impl<'b> Invocation<'b, '_> {
+    /// The transaction for a write whose keys have one hash tag, and so can replicate as a unit.
+    fn as_atomic_write(&self) -> Option<TransactionCommand<'b>> {
+        let Self { arguments, database, context: Context { limits, .. }, .. } = *self;
+        let (write, step) = match self.command {
+            RespCommand::MSet => (TransactionCommand::StoreAll(arguments), 2),
+            RespCommand::Del | RespCommand::Unlink => (TransactionCommand::DeleteAll(arguments), 1),
+            _ => return None,
+        };
+        let mut tags =
+            arguments.step_by(step).map(|bytes| Key { database, bytes }.tag(limits.pinned));
+        let first = tags.next()?;
+        tags.all(|tag| tag == first).then_some(write)
     }
 }

@@ -6,7 +6,7 @@
 
 use super::arrival::word_count;
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
-use super::{Decoded, Mode, RespDecoder, is_key};
+use super::{Decoded, Facts, Mode, RespDecoder, is_key};
 use crate::resp::options::Refusal;
 use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Answer, Context, Limits, Step};
@@ -148,7 +148,10 @@ impl RespDecoder {
             return Step::Incomplete;
         }
         let database = self.database;
-        self.next_slow(commands, context).in_database(database)
+        self.facts.set(Facts::NESTED, true);
+        let step = self.next_slow(commands, context).in_database(database);
+        self.facts.set(Facts::NESTED, false);
+        step
     }
 
     /// The same before it is known whether the transaction takes place: what only concerns the connection is
