@@ -22,8 +22,9 @@ pub enum Entry {
     Mark(Box<Provenance>),
 }
 
+/// The entries, and their number at the end of each turn.
 #[derive(Clone, Debug, Default)]
-pub struct Journal(pub Vec<Entry>);
+pub struct Journal(pub Vec<Entry>, Vec<usize>);
 
 impl Journal {
     /// The entries since the store was last cleared.
@@ -31,21 +32,18 @@ impl Journal {
         self.0.rsplit(|entry| matches!(entry, Entry::Clear)).next().expect("there is a last part")
     }
 
-    /// Drops the last `count` entries. As in the real log, a transaction stays or goes as a whole.
-    pub fn tear(&mut self, count: usize) {
-        let version_of = |entry: &Entry| match entry {
-            Entry::Record(_, record) => record.as_ref().map(RecordBuf::version),
-            _ => None,
-        };
-        let mut kept = self.0.len().saturating_sub(count);
-        let is_of_transaction = |at: usize| {
-            let version = self.0.get(at).and_then(version_of);
-            version.is_some() && version == version_of(&self.0[at - 1])
-        };
-        while kept > 0 && is_of_transaction(kept) {
-            kept -= 1;
+    pub fn end_turn(&mut self) {
+        if self.1.last() != Some(&self.0.len()) {
+            self.1.push(self.0.len());
         }
-        self.0.truncate(kept);
+    }
+
+    /// Drops at least the last `count` entries. As in the real log, a turn stays or goes as a whole.
+    pub fn tear(&mut self, count: usize) {
+        if count > 0 {
+            self.1.retain(|end| end + count <= self.0.len());
+            self.0.truncate(self.1.last().copied().unwrap_or(0));
+        }
     }
 
     pub fn provenance(&self) -> Option<Provenance> {

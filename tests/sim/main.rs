@@ -32,6 +32,7 @@ mod store;
 mod workload;
 mod world;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use options::{Figures, Options, Sabotage};
@@ -56,7 +57,8 @@ fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) ->
                     if seed >= first + count {
                         return;
                     }
-                    match World::run(seed, options(seed)) {
+                    let run = AssertUnwindSafe(|| World::run(seed, options(seed)));
+                    match catch_unwind(run).unwrap_or_else(|_| Err("a panic".into())) {
                         Ok(figures) => totals.lock().unwrap().add(&figures),
                         Err(why) => {
                             println!("seed {seed}: {why}");

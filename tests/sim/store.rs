@@ -293,6 +293,10 @@ impl ReplicaStore for SimStore {
         self.with(|store| store.begin_export(key, now))
     }
 
+    fn begin_pinned_export(&mut self, key: Key<'_>, now: Instant) -> Option<u64> {
+        self.with(|store| store.begin_pinned_export(key, now))
+    }
+
     fn export(&mut self, export: u64, bytes: usize, piece: &mut Vec<u8>) -> Option<bool> {
         self.with(|store| store.export(export, bytes, piece))
     }

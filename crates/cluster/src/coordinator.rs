@@ -79,6 +79,7 @@ mod commit;
 mod completion;
 mod congested;
 mod duties;
+mod evidence;
 mod execution;
 mod exports;
 mod flushing;
@@ -243,6 +244,7 @@ pub struct Coordinator {
     attempts: Attempts,
     promises: Promises,
     intents: intents::Intents,
+    evidence: evidence::Evidence,
     recoveries: BTreeMap<Point, recovery::Recovery>,
     full_replicas: full_replicas::FullReplicas,
     history: History,
@@ -297,6 +299,7 @@ impl Coordinator {
             attempts: Attempts::new(settings.hash_secret.clone()),
             promises: Promises::default(),
             intents: intents::Intents::new(&settings),
+            evidence: Default::default(),
             recoveries: BTreeMap::new(),
             full_replicas: Default::default(),
             history: History::new(hasher()),

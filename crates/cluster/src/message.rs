@@ -35,7 +35,7 @@ mod transaction;
 mod wait;
 
 pub use collection::CollectionMessage;
-pub use intent::{IntentMessage, KeyReport, ReplicaReport};
+pub use intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};
 pub(crate) use intent::{put_rows, read_rows};
 pub use lease::LeaseMessage;
 pub use leave::{ForgottenNode, LeaveMessage};

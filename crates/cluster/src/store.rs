@@ -215,6 +215,11 @@ pub trait ReplicaStore {
         None
     }
 
+    /// Like [`ReplicaStore::begin_export`], but the export also survives a deletion of the key.
+    fn begin_pinned_export(&mut self, _key: Key<'_>, _now: Instant) -> Option<u64> {
+        None
+    }
+
     /// Appends the next piece of an export, of about `bytes` at most. Returns whether another follows; `None` if the
     /// collection has gone.
     fn export(&mut self, _export: u64, _bytes: usize, _piece: &mut Vec<u8>) -> Option<bool> {

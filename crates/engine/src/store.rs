@@ -303,6 +303,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.begin_export((key.bytes, self.hash(key)), now)
     }
 
+    fn begin_pinned_export(&mut self, key: Key<'_>, now: Instant) -> Option<u64> {
+        self.shard.begin_pinned_export((key.bytes, self.hash(key)), now)
+    }
+
     fn export(&mut self, export: u64, bytes: usize, piece: &mut Vec<u8>) -> Option<bool> {
         self.shard.export(export, bytes, piece)
     }

@@ -33,6 +33,11 @@ pub struct Turns {
 impl SimStore {
     /// Does the background work of a turn, and writes what it has changed to the disk.
     pub fn end_turn(&mut self, now: Instant) {
+        self.end_turn_of_shard(now);
+        self.journal.iter_mut().for_each(Journal::end_turn);
+    }
+
+    fn end_turn_of_shard(&mut self, now: Instant) {
         let Kind::Shard(shard) = &mut self.kind else { return };
         self.turns.count += 1;
         if shard.has_backlogs() && self.turns.count.is_multiple_of(WORKS_EVERY) {

@@ -101,7 +101,11 @@ impl World {
     }
 
     fn join_of(&self, at: usize) -> Vec<u8> {
-        let all = || (1..=self.options.nodes as u8).collect();
+        // A node joins only through its own `--join`, so operators keep a member in that list.
+        let stays = |other: &usize| self.nodes.get(*other).is_none_or(|it| !it.told_to_leave);
+        let has_member = (0..self.options.nodes).any(|other| other != at && stays(&other));
+        let listed = if has_member { self.options.nodes } else { self.nodes.len().max(1) };
+        let all = || (1..=listed as u8).collect();
         self.deployment.joins.get(&at).cloned().unwrap_or_else(all)
     }
 

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::intents::{Intent, IntentWaiter};
+use super::intents::{Intent, IntentWaiter, UndoRecord};
 use super::operation::{Ending, Kind, Operation, Step, Task};
 use super::phase::{Ack, Phase, Write};
 use super::replicas::State;
@@ -23,7 +23,8 @@ use crate::message::{Entry, IntentMessage, WriteOutcome};
 use crate::store::{ReplicaStore, SliceMark};
 use crate::version::Version;
 use ringlane_ring::Point;
-use ringlane_types::key::Key;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Key, KeyBuf};
 
 /// The first link version with intents.
 const INTENT_LINK_VERSION: u16 = 18;
@@ -51,7 +52,7 @@ impl Coordinator {
 
     /// Whether the write of `task` can be an intent: it is not acknowledged before it commits, and
     /// it can be executed again if it aborts.
-    fn can_be_intent(&self, task: &Task) -> bool {
+    pub(super) fn can_be_intent(&self, task: &Task) -> bool {
         let replication = self.settings.replication;
         task.asked.kind == Kind::Change
             && task.versioning.fixed().is_none()
@@ -106,6 +107,10 @@ impl Coordinator {
             return Clearance::Proceed;
         };
         let is_hidden = keys.any(|(key, known)| {
+            if tag.hides(known) {
+                let hash = KeyHash::of_key(key, &self.settings.hash_secret);
+                self.evidence.note(hash, known, Some(from.node));
+            }
             let stored = turn.held_version(key);
             known < stored && tag.hides(stored)
         });
@@ -170,17 +175,27 @@ impl Coordinator {
     ) {
         transaction.decision = Decision::Unneeded;
         let predecessors = self.predecessors(task.asked.point, transaction);
-        let written = transaction.keys.iter().filter(|state| state.is_written);
         let keys_min = if predecessors.is_empty() { 2 } else { 1 };
-        if written.clone().count() < keys_min || !self.can_be_intent(task) {
+        let is_needed = transaction.keys(true).count() >= keys_min && self.can_be_intent(task);
+        let mut undo = Vec::new();
+        for state in &mut transaction.keys {
+            match state.undo.take() {
+                Some(record) if is_needed && state.is_written => undo.push(record),
+                Some(mut record) => record.release(turn.store),
+                None => assert!(!is_needed || !state.is_written, "an intent can be rolled back"),
+            }
+        }
+        if !is_needed {
             return;
         }
+        let written = transaction.keys.iter().filter(|state| state.is_written);
         let intent = Intent {
             version: task.version,
             coordinator: self.topology.me,
             operation: Some(task.id),
             witnesses: members.clone(),
             keys: written.map(|state| (state.key.clone(), state.known)).collect(),
+            undo,
             predecessors,
             needs_staging: needs_staging(&transaction.entries),
             deadline: None,
@@ -204,15 +219,19 @@ impl Coordinator {
         if is_slice {
             turn.store.note_slice(SliceMark::Begins);
         }
+        let mut undo = UndoRecord::keep(task.key.get(), turn.store, turn.now);
         let is_written = self.apply(task, Some(task.prior.version()), task.version, turn);
         if is_written {
             let (key, prior) = (task.key.get(), std::mem::take(&mut task.prior));
             let written = self.attempts.replicate(key, turn.store, turn.now);
             let record = self.history.get(key, task.version).or(written).expect("it was written");
             let mut transaction = Transaction::of_write(key, prior, record, self.topology.stamp());
+            transaction.keys[0].undo = Some(undo);
             self.open_own_intent(task, &mut transaction, members, turn);
             assert!(transaction.decision == Decision::Pending, "only an intent builds on another");
             task.transaction = Some(Box::new(transaction));
+        } else {
+            undo.release(turn.store);
         }
         if is_slice {
             turn.store.note_slice(SliceMark::Ends);
@@ -231,7 +250,7 @@ impl Coordinator {
     ) {
         let written = Entry::all(entries).filter(|entry| entry.record.is_some());
         let base_of = |it: Entry<'_>| (it.key.into(), it.known.max(turn.held_version(it.key)));
-        let keys: Vec<_> = written.map(base_of).collect();
+        let keys: Vec<(KeyBuf, _)> = written.map(base_of).collect();
         let Some(point) = Entry::all(entries).next().map(|it| self.point_of(it.key)) else {
             return;
         };
@@ -247,6 +266,10 @@ impl Coordinator {
             coordinator,
             operation: None,
             witnesses: self.topology.members(point),
+            undo: keys
+                .iter()
+                .map(|(key, _)| UndoRecord::keep(key.get(), turn.store, turn.now))
+                .collect(),
             keys,
             predecessors: self.undecided_among(point, Entry::all(entries).map(|it| it.known)),
             needs_staging,
@@ -265,7 +288,13 @@ impl Coordinator {
     ) {
         intent.witnesses.retain(|(node, _)| *node != self.topology.me);
         if self.vouched.provenance.is_some() {
-            intent.persist(turn.store, self.settings.pinned, turn.now);
+            // With a commit quorum of two, the promising replica has the former records.
+            intent.persist(
+                self.do_replicas_keep_intents(),
+                turn.store,
+                self.settings.pinned,
+                turn.now,
+            );
         }
         // A sliced transaction can end after its tag has come into doubt.
         self.recoveries.remove(&point);
@@ -279,7 +308,8 @@ impl Coordinator {
         version: Version,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Intent> {
-        let intent = self.intents.remove(point, version)?;
+        let mut intent = self.intents.remove(point, version)?;
+        intent.undo.iter_mut().for_each(|undo| undo.release(turn.store));
         intent.erase(turn.store, self.settings.pinned);
         if !self.recoveries.is_empty() && self.intents.tag(point).is_none() {
             self.recoveries.remove(&point);
@@ -301,6 +331,9 @@ impl Coordinator {
             }
             let intent = self.close_intent(point, version, turn).expect("it is undecided");
             self.record_decision(&intent, Decision::Committed);
+            if self.do_replicas_keep_intents() {
+                self.evidence.note(self.hash(intent.first_key()), version, None);
+            }
             let is_awaited = intent.needs_staging || self.do_replicas_keep_intents();
             if is_awaited && intent.coordinator == self.topology.me {
                 for (node, _) in &intent.witnesses {

@@ -17,6 +17,9 @@ use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::time::Instant;
 
 mod stored;
+mod undo;
+
+pub(super) use undo::UndoRecord;
 
 /// A tag with more bytes of intents takes no further transaction until they are decided. This
 /// bounds the size of an inquiry.
@@ -26,7 +29,7 @@ const ENTRY_BYTES: usize = 256;
 const KEY_BYTES: usize = 48;
 
 /// An undecided transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct Intent {
     pub version: Version,
     pub coordinator: NodeKey,
@@ -36,6 +39,8 @@ pub(super) struct Intent {
     pub witnesses: Members,
     /// Each written key, with the version that the write replaced.
     pub keys: Vec<(KeyBuf, Version)>,
+    /// The former record of each key on this core. Empty if a restart has lost them.
+    pub undo: Vec<UndoRecord>,
     /// The intents whose results it has read. It can commit only with them.
     pub predecessors: Vec<Version>,
     /// Replicas must copy a large collection as this transaction left it.
@@ -51,9 +56,32 @@ impl Intent {
         self.keys[0].0.get()
     }
 
+    /// A copy without the undo data.
+    pub(super) fn outline(&self) -> Self {
+        Self {
+            witnesses: self.witnesses.clone(),
+            keys: self.keys.clone(),
+            undo: Vec::new(),
+            predecessors: self.predecessors.clone(),
+            ..*self
+        }
+    }
+
+    fn undo_bytes(&self) -> usize {
+        self.undo.iter().map(UndoRecord::bytes).sum()
+    }
+
     fn bytes(&self) -> usize {
         ENTRY_BYTES + self.keys.iter().map(|(key, _)| KEY_BYTES + key.bytes.len()).sum::<usize>()
     }
+}
+
+/// Where the undo data of a key is, and the version that it restores.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UndoPlace {
+    intent: Version,
+    at: usize,
+    pub version: Version,
 }
 
 /// Work that waits until a tag has no intent.
@@ -86,6 +114,10 @@ impl TagIntents {
         self.intents.iter()
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Intent> {
+        self.intents.iter_mut()
+    }
+
     fn position(&self, version: Version) -> Result<usize, usize> {
         self.intents.binary_search_by_key(&version, |intent| intent.version)
     }
@@ -113,6 +145,25 @@ impl TagIntents {
             }
         }
         bases
+    }
+
+    /// For each key, the undo data with its newest decided record.
+    pub(super) fn undo_places(&self) -> BTreeMap<KeyBuf, UndoPlace> {
+        let mut places = BTreeMap::new();
+        for intent in &self.intents {
+            for (at, (key, base)) in intent.keys.iter().enumerate() {
+                let undo = intent.undo.get(at);
+                if self.hides(undo.map_or(*base, |it| it.record.version())) {
+                    continue;
+                }
+                match undo.and_then(UndoRecord::version) {
+                    Some(version) => places
+                        .insert(key.clone(), UndoPlace { intent: intent.version, at, version }),
+                    None => places.remove(key),
+                };
+            }
+        }
+        places
     }
 }
 
@@ -180,7 +231,7 @@ impl Intents {
         let tag = self.tags.entry(point).or_default();
         let at = tag.position(intent.version).expect_err("a transaction is applied once");
         tag.bytes += intent.bytes();
-        self.bytes += intent.bytes();
+        self.bytes += intent.bytes() + intent.undo_bytes();
         tag.intents.insert(at, intent);
     }
 
@@ -189,12 +240,16 @@ impl Intents {
         tag.position(version).ok().map(|at| &mut tag.intents[at])
     }
 
+    pub(super) fn undo_mut(&mut self, point: Point, place: UndoPlace) -> &mut UndoRecord {
+        &mut self.get_mut(point, place.intent).expect("the intent is open").undo[place.at]
+    }
+
     /// Removes an intent. The last one of a tag wakes the waiters.
     pub(super) fn remove(&mut self, point: Point, version: Version) -> Option<Intent> {
         let tag = self.tags.get_mut(&point)?;
         let intent = tag.intents.remove(tag.position(version).ok()?)?;
         tag.bytes -= intent.bytes();
-        self.bytes -= intent.bytes();
+        self.bytes -= intent.bytes() + intent.undo_bytes();
         if tag.intents.is_empty() {
             self.woken.append(&mut tag.waiters);
             self.tags.remove(&point);

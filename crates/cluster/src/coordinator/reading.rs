@@ -283,6 +283,7 @@ impl Coordinator {
                 if self.clock.observe(record.version, turn.now).is_err() {
                     return State::Failed;
                 }
+                self.note_sighting(key, record.version, from);
                 match turn.store.merge(key, &record, turn.now) {
                     Merged::Stored | Merged::Same | Merged::Older(_) => {
                         State::Answered(record.version)

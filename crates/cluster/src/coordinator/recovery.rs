@@ -2,12 +2,11 @@
 //!
 //! The holder asks the other replicas for their versions of the keys. A replica that reports also
 //! refuses the transaction from then on, so the number of replicas that have applied it is final.
-//! If it has reached the commit quorum, the intent commits. If it cannot have, the holder replaces
-//! the records by copies from another replica. While a silent replica could tip the count,
-//! the keys stay unreadable on this node.
+//! If it has reached the commit quorum, the intent commits. If it cannot have, the holder rolls it back.
+//! While a silent replica could tip the count, the keys stay unreadable on this node.
 //!
-//! No undo data is kept: a replica's promise counts only if it has the records that the transaction
-//! replaces, so a copy of them survives an abort.
+//! A rollback restores the intent's undo data. If a restart has lost that, or newer writes have
+//! replaced the records elsewhere, it copies the keys from another replica.
 //!
 //! Rejected alternative: buffering the writes until the decision. The coordinator would execute
 //! every transaction twice, and the next transaction on the tag would wait for a round trip.
@@ -33,13 +32,10 @@ use ringlane_types::time::Instant;
 mod reporting;
 mod tally;
 
-use tally::{Respondent, Ruling, Tally};
+use tally::{Replacement, Respondent, Ruling, Tally};
 
 /// The pause between two inquiries grows to this.
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// If no replica has been able to send a record for this many rounds, the record was never
-/// acknowledged or has been evicted, and an older one replaces it.
-const SOURCE_ROUNDS: u32 = 2;
 
 /// The recovery of one tag.
 #[derive(Debug)]
@@ -133,7 +129,7 @@ impl Coordinator {
     }
 
     fn intents_at(&self, point: Point) -> Vec<Intent> {
-        self.intents.tag(point).iter().flat_map(|tag| tag.iter()).cloned().collect()
+        self.intents.tag(point).iter().flat_map(|tag| tag.iter()).map(Intent::outline).collect()
     }
 
     /// Handles a message about intents.
@@ -205,7 +201,8 @@ impl Coordinator {
         }
         let calm = self.intents.tags().filter(|(_, tag)| !tag.is_in_doubt);
         let deadlines = calm.flat_map(|(_, tag)| tag.iter()).filter_map(|intent| intent.deadline);
-        let rounds = self.recoveries.values().map(|recovery| recovery.next_round);
+        let rounds =
+            self.recoveries.values().map(|it| if it.has_news { now } else { it.next_round });
         self.timers.set(Timer::Recovery, deadlines.chain(rounds).min());
         for id in operations {
             self.with(id, turn, Self::check);
@@ -222,7 +219,9 @@ impl Coordinator {
         recovery.reports.retain(|node, (boot, _)| self.topology.is_present(*node, *boot));
         if recovery.rounds > 0 {
             self.commit_proven(point, recovery, turn);
-            self.roll_back_rest(point, recovery, turn);
+            recovery.has_news = self.roll_back_rest(point, recovery, turn);
+        } else {
+            self.persist_undo(point, turn);
         }
         if recovery.next_round > turn.now || self.intents.tag(point).is_none() {
             return;
@@ -245,6 +244,26 @@ impl Coordinator {
         recovery.next_round = turn.now.after((CHECK_EVERY * recovery.rounds).min(INTERVAL_MAX));
     }
 
+    /// Stores the undo data too, since the replica with a copy of it may be the one that has failed.
+    fn persist_undo<S: ReplicaStore, O>(&mut self, point: Point, turn: &mut Turn<'_, S, O>) {
+        let tag = self.intents.tag_mut(point).expect("the tag has intents");
+        turn.store.note_slice(SliceMark::Begins);
+        for intent in tag.iter_mut().filter(|it| it.stored_parts > 0) {
+            intent.persist(true, turn.store, self.settings.pinned, turn.now);
+        }
+        turn.store.note_slice(SliceMark::Ends);
+    }
+
+    fn unflushed_bases(&self, tag: &TagIntents) -> BTreeMap<KeyBuf, Version> {
+        let mut bases = tag.bases();
+        for (key, base) in &mut bases {
+            if *base <= self.vouched.flushed.upto(key.database) {
+                *base = Version::NONE;
+            }
+        }
+        bases
+    }
+
     fn tally<'r>(&self, point: Point, recovery: &'r Recovery) -> Tally<'r> {
         let (topology, replication) = (&self.topology, self.settings.replication);
         let roster = topology.view().expect("recovery waits for a view").roster();
@@ -255,16 +274,12 @@ impl Coordinator {
         let respondent = |node| Respondent {
             node,
             replica: members.iter().find(|member| member.0 == node).map(|member| member.1),
-            is_gone: roster.member(node).is_none_or(|member| member.weight == 0)
+            is_gone: roster.member(node).is_none_or(|member| member.is_replaced())
                 && !topology.peers.is_present(node),
             report: recovery.reports.get(&node).map(|(boot, report)| (*boot, report)),
         };
-        let mut bases = tag.bases();
-        for (key, base) in &mut bases {
-            if *base <= self.vouched.flushed.upto(key.database) {
-                *base = Version::NONE;
-            }
-        }
+        let bases = self.unflushed_bases(tag);
+        let reported = recovery.reports.values().flat_map(|(_, report)| &report.sightings);
         Tally {
             me: (topology.me, topology.boot),
             stamp: topology.stamp(),
@@ -272,6 +287,8 @@ impl Coordinator {
             read_quorum: (replication.replicas() + 1 - replication.commit_quorum()).into(),
             keys: &recovery.keys,
             bases,
+            undo: tag.undo_places(),
+            sightings: reported.copied().chain(self.sightings_of(&recovery.entries)).collect(),
             respondents: nodes
                 .into_iter()
                 .filter(|it| *it != topology.me)
@@ -288,19 +305,21 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let (intents, mut tally) = (self.intents_at(point), self.tally(point, recovery));
-        for intent in &intents {
+        for (at, intent) in intents.iter().enumerate() {
             let is_viable = intent.predecessors.iter().all(|it| !self.is_undecided(point, *it))
                 && intent
                     .keys
                     .iter()
                     .all(|(key, _)| turn.held_version(key.get()) >= intent.version);
-            if tally.rule(intent, is_viable) == Ruling::Commit {
+            if tally.rule(intent, &intents[at + 1..], is_viable) == Ruling::Commit {
                 self.commit_intent(point, intent.version, turn);
-                tally.advance_bases(intent);
+                let Some(tag) = self.intents.tag(point) else { break };
+                tally.undo = tag.undo_places();
+                tally.bases = self.unflushed_bases(tag);
             }
         }
         for intent in &intents {
-            if self.intents.get_mut(point, intent.version).is_none() {
+            if !self.is_undecided(point, intent.version) {
                 self.counters.transactions_recovered += 1;
                 intent.keys.iter().for_each(|(key, _)| self.hint_all(point, key.get(), turn));
             }
@@ -320,51 +339,87 @@ impl Coordinator {
         }
     }
 
-    /// Replaces the records of the remaining intents, once none of them can have committed.
+    /// Replaces the records of the remaining intents, once none of them can have committed. True if
+    /// that continues in the next turn.
     fn roll_back_rest<S: ReplicaStore, O: Effects>(
         &mut self,
         point: Point,
         recovery: &Recovery,
         turn: &mut Turn<'_, S, O>,
-    ) {
+    ) -> bool {
         if self.intents.tag(point).is_none() {
-            return;
+            return false;
         }
         let (intents, tally) = (self.intents_at(point), self.tally(point, recovery));
-        let takes_any = tally.is_complete() && recovery.complete_rounds >= SOURCE_ROUNDS;
-        if intents.iter().any(|intent| tally.rule(intent, false) != Ruling::Discard)
-            || !takes_any && !tally.bases.keys().all(|key| tally.has_source(key))
-        {
-            return;
+        if intents.iter().any(|intent| tally.rule(intent, &[], false) != Ruling::Discard) {
+            return false;
         }
-        // Nothing is dropped before all replacements are here: their source may yet be lost.
-        let is_replaced = |key: &&KeyBuf| self.is_undecided(point, turn.held_version(key.get()));
-        let replaced = Vec::from_iter(tally.bases.keys().filter(is_replaced));
-        if replaced.iter().filter(|key| !self.fetch_base(key, &tally, turn)).count() > 0 {
-            return;
-        }
-        turn.store.note_slice(SliceMark::Begins);
-        for key in replaced {
-            let aborted = turn.held_version(key.get());
-            turn.store.forget(key.get(), aborted);
-            if let Some(copy) = self.catch_ups.bases.remove(key) {
-                copy.merge(turn);
+        let written =
+            intents.iter().rev().flat_map(|it| it.keys.iter().map(|(key, _)| (key, it.version)));
+        let rounds = if tally.is_complete() { recovery.complete_rounds } else { 0 };
+        let mut plan = Vec::new();
+        for (key, oldest) in BTreeMap::from_iter(written) {
+            let held = turn.held_version(key.get());
+            if held == Version::NONE || self.is_undecided(point, held) {
+                let Some(replacement) = tally.replacement(key, oldest, rounds) else {
+                    return false;
+                };
+                plan.push((key, replacement));
             }
         }
-        self.close_aborted(point, &intents, &tally, turn);
-        turn.store.note_slice(SliceMark::Ends);
+        // Nothing is dropped before all replacements are here: their source may yet be lost.
+        let mut is_ready = true;
+        for &(key, replacement) in &plan {
+            match replacement {
+                Replacement::Undo(place) => {
+                    if self.intents.undo_mut(point, place).prepare(key.get(), turn.store, turn.now)
+                    {
+                        return true;
+                    }
+                }
+                Replacement::Copy(node, version) => {
+                    is_ready &= self.fetch_base(key, node, version, turn)
+                }
+                Replacement::Nothing => {}
+            }
+        }
+        if is_ready {
+            turn.store.note_slice(SliceMark::Begins);
+            plan.into_iter().for_each(|(key, it)| self.replace(point, key, it, turn));
+            self.close_aborted(point, &intents, &tally, turn);
+            turn.store.note_slice(SliceMark::Ends);
+        }
+        false
     }
 
-    /// Requests the newest decided record of a key. True if it is staged, or cannot be had.
+    fn replace<S: ReplicaStore, O>(
+        &mut self,
+        point: Point,
+        key: &KeyBuf,
+        replacement: Replacement,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let aborted = turn.held_version(key.get());
+        turn.store.forget(key.get(), aborted);
+        if let Replacement::Undo(place) = replacement {
+            self.intents.undo_mut(point, place).restore(key.get(), turn.store, turn.now);
+        }
+        if let Some(copy) = self.catch_ups.bases.remove(key) {
+            copy.merge(turn);
+        }
+    }
+
+    /// Requests `version` of a key from `node`. True if it is staged, or finds no memory.
     fn fetch_base<S: ReplicaStore, O>(
         &mut self,
         key: &KeyBuf,
-        tally: &Tally<'_>,
+        node: NodeKey,
+        version: Version,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let (Some(node), version @ Version(1..)) = tally.source(key) else { return true };
+        // Any record newer than the intent will do: a busy key changes faster than it is copied.
         if let Some(copy) = self.catch_ups.bases.get_mut(key)
-            && copy.record.version() >= version.min(tally.bases[key])
+            && copy.record.version() >= version.min(turn.held_version(key.get()))
         {
             copy.until = turn.now.after(PATIENCE);
             return true;

@@ -54,6 +54,9 @@ impl Coordinator {
             Message::Merge { ticket, key, record } => {
                 let lead = Lead { hint: ticket, ..Lead::of(from, record.version) };
                 let merged = self.duties().shared.merge(key, &record, lead, turn);
+                if matches!(merged, Some(Merged::Stored | Merged::Behind)) {
+                    self.note_sighting(key, record.version, from);
+                }
                 if ticket != 0
                     && merged.is_some_and(|merged| merged != Merged::Behind)
                     && let Some(out) = turn.effects.buffer_for(from)
@@ -361,6 +364,9 @@ impl Coordinator {
         };
         if let Some(out) = turn.effects.buffer_for(to) {
             Message::ReadReply { operation: asked, outcome }.write(out);
+        }
+        if let ReadOutcome::Older(_) = outcome {
+            self.note_sighting(key, known, to);
         }
     }
 

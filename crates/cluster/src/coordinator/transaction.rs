@@ -73,6 +73,7 @@ impl Coordinator {
                     }
                     return true;
                 };
+                this.note_sighting(key, record.version, from);
                 let lead = Lead::urgent(from, record.version);
                 match this.duties().shared.merge(key, &record, lead, turn) {
                     None | Some(Merged::TooLarge | Merged::NoMemory) => return false,
@@ -87,7 +88,8 @@ impl Coordinator {
                 return Step::Wait;
             }
             if are_taken && is_stale {
-                // The promise counts only once the replica could restore the keys after an abort.
+                // The promise counts only once the replica has the records that the transaction
+                // replaces. A restart can lose the undo data.
                 read.replicas.on_reply(from.node, State::Unasked);
                 transaction.repairs = transaction.repairs.saturating_add(1);
                 let is_first = transaction.repairs == 1;

@@ -6,6 +6,7 @@ use super::super::record::{Record, RecordBuf};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::Turn;
+use super::intents::UndoRecord;
 use super::phase::Write;
 use ringlane_types::key::{Databases, KEY_BYTES_MAX, Key, KeyBuf};
 use ringlane_types::program::ProgramCall;
@@ -66,6 +67,8 @@ pub(super) struct KeyState {
     pub known: Version,
     /// The record before the first step that may change it.
     pub prior: Option<RecordBuf>,
+    /// The same for an intent, which takes it over.
+    pub undo: Option<UndoRecord>,
     /// What those steps have done, if it is a collection.
     pub draft: Option<Draft>,
     pub is_written: bool,
@@ -78,7 +81,16 @@ pub(super) struct KeyState {
 impl KeyState {
     pub(super) fn new(key: KeyBuf) -> Self {
         let (known, prior, draft) = (Version::NONE, None, None);
-        Self { key, known, prior, draft, is_written: false, is_discovered: false, is_used: false }
+        Self {
+            key,
+            known,
+            prior,
+            undo: None,
+            draft,
+            is_written: false,
+            is_discovered: false,
+            is_used: false,
+        }
     }
 
     /// Bytes of its former value and its draft.

@@ -124,12 +124,16 @@ impl Governor {
         }
         let attends = |key| roster.member(key).is_some_and(|it| self.is_present(it)) || counts(key);
         let ids = Vec::from_iter(members.iter().map(|member| member.id.clone()));
+        let includes_roster = |data: &Provenance| ids.iter().all(|id| data.members.contains(id));
         // A node that left the roster by a graceful stop breaks the tie that it has caused.
         let breaks_tie = 2 * members.iter().filter(|it| attends(it.key)).count() == members.len()
-            && self.waiting_data().any(|data| ids.iter().all(|id| data.members.contains(id)));
+            && self.waiting_data().any(includes_roster);
+        // No roster was decided without half of the members, so a larger one is an earlier one.
+        let has_half = 2 * members.iter().filter(|it| self.is_present(it)).count() >= members.len();
         (breaks_tie || self.missing_for_majority(&ids, attends).is_empty())
             && self
                 .waiting_data()
+                .filter(|data| !(has_half && !breaks_tie && includes_roster(data)))
                 .all(|data| self.missing_for_majority(&data.members, attends).is_empty())
     }
 

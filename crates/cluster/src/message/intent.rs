@@ -63,6 +63,17 @@ pub struct ReplicaReport {
     pub sources_needed: u8,
     /// The former holders that it has not copied from.
     pub sources: Vec<(NodeKey, Boot)>,
+    /// What it has heard of earlier versions of the keys.
+    pub sightings: Vec<Sighting>,
+}
+
+/// A version that was seen at another node, or was seen to commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sighting {
+    /// The version.
+    pub version: Version,
+    /// The node that held it; `None` if it has committed.
+    pub holder: Option<NodeKey>,
 }
 
 /// The state of one key at a replica.
@@ -103,6 +114,8 @@ impl<'b> IntentMessage<'b> {
                 put_rows(report.sources.iter().map(|(node, boot)| [node.0, boot.0]), out);
                 put_rows(report.intents.iter().map(|version| [version.0]), out);
                 put_rows(report.keys.iter().map(|key| [key.stored.0, key.decided.0]), out);
+                let row = |it: &Sighting| [it.version.0, it.holder.map_or(0, |node| node.0)];
+                put_rows(report.sightings.iter().map(row), out);
             }
             Self::Stage { ticket, piece, version, key } => {
                 out.put_u8(STAGE);
@@ -135,6 +148,10 @@ impl<'b> IntentMessage<'b> {
                     keys: read_rows(&mut reader, |[stored, decided]| KeyReport {
                         stored: Version(stored),
                         decided: Version(decided),
+                    })?,
+                    sightings: read_rows(&mut reader, |[version, node]| Sighting {
+                        version: Version(version),
+                        holder: (node != 0).then_some(NodeKey(node)),
                     })?,
                 },
             },

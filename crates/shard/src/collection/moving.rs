@@ -36,6 +36,8 @@ pub(super) struct Export {
     number: u64,
     value_type: ValueType,
     frozen: Frozen,
+    /// The item, if the export must outlive its removal.
+    pinned: Option<ItemRef>,
 }
 
 /// One that is arriving, in the chain of a staged item.
@@ -60,8 +62,31 @@ impl Shard {
         let frozen = self.freeze(&head, head.chain(self.slab.memory())?, now);
         let replication = &mut self.collections.replication;
         replication.last_number += 1;
-        replication.exports.push(Export { number: replication.last_number, value_type, frozen });
+        replication.exports.push(Export {
+            number: replication.last_number,
+            value_type,
+            frozen,
+            pinned: None,
+        });
         Some(replication.last_number)
+    }
+
+    /// Like [`Shard::begin_export`], but the export survives the removal of the collection.
+    pub fn begin_pinned_export(&mut self, key: (&[u8], KeyHash), now: Instant) -> Option<u64> {
+        self.finish_backlog(key.0, key.1, now);
+        let number = self.begin_export(key, now)?;
+        let (_, head) = self.find_any(key.0, key.1).expect("it is being exported");
+        self.pin(head.item);
+        self.pins.exempt(head.item);
+        self.collections.replication.exports.last_mut().expect("just added").pinned =
+            Some(head.item);
+        Some(number)
+    }
+
+    fn end_export(&mut self, export: Export) {
+        if let Some(item) = export.pinned {
+            self.changing(|shard| shard.unpin(item));
+        }
     }
 
     /// Appends the next piece of an export: blocks until it has `bytes`, and at least one. Returns whether another
@@ -78,6 +103,7 @@ impl Shard {
                 strings += 1;
             });
             if !has_more {
+                self.end_export(export);
                 return Some(false);
             }
             if piece.len() >= full || strings >= times * PIECE_STRINGS {
@@ -90,7 +116,7 @@ impl Shard {
     /// Lets the exports copy a block that is about to change or go.
     pub(crate) fn preserve_for_exports(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
         let mut exports = std::mem::take(&mut self.collections.replication.exports);
-        for export in &mut exports {
+        for export in exports.iter_mut().filter(|it| it.pinned.is_none_or(|item| item == owner)) {
             self.preserve_frozen(&mut export.frozen, owner, block, is_new);
         }
         self.collections.replication.exports = exports;
@@ -218,8 +244,12 @@ impl Shard {
 
     /// Ends an export or an import, if it has not ended.
     pub fn abandon_move(&mut self, number: u64) {
+        let exports = &mut self.collections.replication.exports;
+        if let Some(at) = exports.iter().position(|it| it.number == number) {
+            let export = exports.swap_remove(at);
+            self.end_export(export);
+        }
         let replication = &mut self.collections.replication;
-        replication.exports.retain(|export| export.number != number);
         if let Some(at) = replication.imports.iter().position(|it| it.number == number) {
             let Import { item, chain, .. } = replication.imports.swap_remove(at);
             self.slab.unhold(item);
@@ -229,7 +259,9 @@ impl Shard {
 
     /// Ends all of them.
     pub(crate) fn abandon_moves(&mut self) {
-        self.collections.replication.exports.clear();
+        while let Some(export) = self.collections.replication.exports.pop() {
+            self.end_export(export);
+        }
         self.collections.backlogs.forget_all();
         while let Some(import) = self.collections.replication.imports.last() {
             self.abandon_move(import.number);

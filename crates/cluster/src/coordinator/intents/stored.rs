@@ -4,13 +4,14 @@
 //! ```text
 //! key    {tag} | version u64 | part u32 | INTENT_SUFFIX                      numbers big-endian
 //! value  format u8 | coordinator u64 | witnesses | predecessors | count u32 | (key | base u64)...
+//!        and in format 2, (length u32 | former record)... with a placeholder for a long one
 //! ```
 
 use std::collections::BTreeMap;
 
-use super::Intent;
+use super::{Intent, UndoRecord};
 use crate::identity::{Boot, NodeKey};
-use crate::message::{put_rows, read_rows};
+use crate::message::{CollectionMessage, put_rows, read_record, read_rows};
 use crate::record::Record;
 use crate::store::{ReplicaStore, Scanned};
 use crate::version::Version;
@@ -19,7 +20,10 @@ use ringlane_types::key::{Databases, INTENT_SUFFIX, KEY_BYTES_MAX, KeyBuf, is_in
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::wire::{Reader, Writer};
 
-const FORMAT: u8 = 1;
+const FORMAT_PLAIN: u8 = 1;
+const FORMAT_WITH_UNDO: u8 = 2;
+/// A longer value is not stored as undo data. After a restart it is copied from another replica.
+const UNDO_BYTES_MAX: usize = 4 << 10;
 /// The value of one item, which stays below the smallest item size limit.
 const PART_BYTES: usize = 512;
 const SCAN_STEP: usize = 4096;
@@ -34,14 +38,17 @@ impl Intent {
         (key.bytes.len() <= KEY_BYTES_MAX && key.get().tag(pinned) == tag).then_some(key)
     }
 
-    /// Writes the intent to `store`.
+    /// Writes the intent to `store`, in place of an earlier form of it.
     pub(in crate::coordinator) fn persist(
         &mut self,
+        with_undo: bool,
         store: &mut impl ReplicaStore,
         pinned: Databases,
         now: Instant,
     ) {
-        for part in self.encode().chunks(PART_BYTES) {
+        self.erase(store, pinned);
+        self.stored_parts = 0;
+        for part in self.encode(with_undo && !self.undo.is_empty()).chunks(PART_BYTES) {
             let Some(key) = self.part_key(self.stored_parts, pinned) else { return };
             let record = Record::live(self.version, part, Deadline::NEVER);
             store.merge_beyond_limit(key.get(), &record, now);
@@ -88,9 +95,9 @@ impl Intent {
         intents
     }
 
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, with_undo: bool) -> Vec<u8> {
         let mut out = Vec::with_capacity(PART_BYTES);
-        out.put_u8(FORMAT);
+        out.put_u8(if with_undo { FORMAT_WITH_UNDO } else { FORMAT_PLAIN });
         out.put_u64(self.coordinator.0);
         put_rows(self.witnesses.iter().map(|(node, boot)| [node.0, boot.0]), &mut out);
         put_rows(self.predecessors.iter().map(|version| [version.0]), &mut out);
@@ -99,24 +106,36 @@ impl Intent {
             out.put_key(key.get());
             out.put_u64(base.0);
         }
+        for record in self.undo.iter().filter(|_| with_undo).map(|it| it.record.get()) {
+            let is_long = record.value_bytes() > UNDO_BYTES_MAX;
+            let record = if is_long { Record::placeholder(record.version) } else { record };
+            CollectionMessage::add_record(&record, &mut out);
+        }
         out
     }
 
     fn decode(version: Version, bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader::new(bytes.strip_prefix(&[FORMAT])?);
+        let mut reader = Reader::new(bytes);
+        let format =
+            reader.u8().ok().filter(|it| (FORMAT_PLAIN..=FORMAT_WITH_UNDO).contains(it))?;
         let coordinator = NodeKey(reader.u64().ok()?);
         let witnesses = read_rows(&mut reader, |[node, boot]| (NodeKey(node), Boot(boot))).ok()?;
         let predecessors = read_rows(&mut reader, |[version]| Version(version)).ok()?;
-        let keys = (0..reader.u32().ok().filter(|count| *count > 0)?)
+        let keys: Vec<_> = (0..reader.u32().ok().filter(|count| *count > 0)?)
             .map(|_| Some((reader.key().ok()?.into(), Version(reader.u64().ok()?))))
             .collect::<Option<_>>()?;
-        reader.end().ok()?;
+        let undo = reader
+            .longs()
+            .map(|it| Some(UndoRecord::loaded(&read_record(&mut Reader::new(it.ok()?)).ok()?)));
+        let undo: Vec<_> = undo.collect::<Option<_>>()?;
+        (undo.len() == if format == FORMAT_WITH_UNDO { keys.len() } else { 0 }).then_some(())?;
         Some(Self {
             version,
             coordinator,
             operation: None,
             witnesses: witnesses.into_iter().take(REPLICAS_MAX).collect(),
             keys,
+            undo,
             predecessors,
             needs_staging: false,
             deadline: None,
@@ -135,6 +154,8 @@ mod tests {
     /// Format 1 of `intent(9, 1)`. Stored data depends on these bytes.
     const FIXTURE: &[u8] = b"\x01\x02\0\0\0\0\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\
         \x01\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\x04{t}0\x06\0\0\0\0\0\0\0";
+    /// What format 2 appends.
+    const UNDO_FIXTURE: &[u8] = b"\x0c\0\0\0\x06\0\0\0\0\0\0\0\x01old";
 
     fn intent(version: u64, key_count: usize) -> Intent {
         let key = |number| Key::from(format!("{{t}}{number}").as_bytes()).into();
@@ -144,6 +165,9 @@ mod tests {
             operation: None,
             witnesses: [(NodeKey(3), Boot(4))].into_iter().collect(),
             keys: (0..key_count).map(|number| (key(number), Version(6))).collect(),
+            undo: (0..key_count)
+                .map(|_| UndoRecord::loaded(&Record::live(Version(6), b"old", Deadline::NEVER)))
+                .collect(),
             predecessors: vec![Version(5)],
             needs_staging: false,
             deadline: None,
@@ -152,9 +176,12 @@ mod tests {
     }
 
     #[test]
-    fn format_1_is_stable() {
-        assert_eq!(intent(9, 1).encode(), FIXTURE);
-        assert_eq!(Intent::decode(Version(9), FIXTURE), Some(intent(9, 1)));
+    fn formats_are_stable() {
+        let with_undo = [b"\x02", &FIXTURE[1..], UNDO_FIXTURE].concat();
+        for (has_undo, bytes) in [(false, FIXTURE), (true, &with_undo)] {
+            assert_eq!(intent(9, 1).encode(has_undo), bytes);
+            assert_eq!(Intent::decode(Version(9), bytes).unwrap().encode(has_undo), bytes);
+        }
         let key = intent(9, 1).part_key(1, Databases::NONE).unwrap();
         assert_eq!(key.bytes, b"{t}\0\0\0\0\0\0\0\x09\0\0\0\x01\0ringlane-intent");
     }
@@ -163,9 +190,12 @@ mod tests {
     fn whole_intents_are_loaded_and_incomplete_ones_removed() {
         let (store, pinned) = (&mut MapStore::default(), Databases::NONE);
         let mut intents = [intent(7, 2), intent(8, 10_000), intent(9, 200)];
-        intents.iter_mut().for_each(|intent| intent.persist(store, pinned, NOW));
+        for with_undo in [false, true] {
+            intents.iter_mut().for_each(|intent| intent.persist(with_undo, store, pinned, NOW));
+        }
         store.forget(intents[2].part_key(1, pinned).unwrap().get(), Version(9));
-        assert_eq!(Intent::load_all(store, pinned, NOW), intents[..2]);
+        let loaded = Intent::load_all(store, pinned, NOW);
+        assert!(format!("{loaded:?}") == format!("{:?}", &intents[..2]));
         intents[..2].iter().for_each(|intent| intent.erase(store, pinned));
         assert_eq!(store.record_count(), 0);
     }

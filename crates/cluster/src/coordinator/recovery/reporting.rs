@@ -2,7 +2,7 @@
 
 use super::super::{Coordinator, Effects, Turn};
 use crate::link::Peer;
-use crate::message::{Entry, IntentMessage, KeyReport, ReplicaReport};
+use crate::message::{Entry, IntentMessage, KeyReport, ReplicaReport, Sighting};
 use crate::store::ReplicaStore;
 use crate::version::Version;
 use crate::view::Source;
@@ -44,6 +44,7 @@ impl Coordinator {
         if Entry::all(entries).all(|it| self.must_fetch_key(it.key, point, 0..u64::MAX, turn)) {
             self.add_sources(point, &mut report);
         }
+        report.sightings = self.sightings_of(entries);
         let tag = self.intents.tag(point);
         let bases = tag.map(|tag| tag.bases()).unwrap_or_default();
         report.intents.extend(tag.iter().flat_map(|tag| tag.iter()).map(|it| it.version));
@@ -57,6 +58,24 @@ impl Coordinator {
         if let Some(out) = turn.effects.buffer_for(to) {
             IntentMessage::Report { ticket, key: first, report }.write(out);
         }
+    }
+
+    /// Notes that `holder` has a version of `key` whose write may not have reached this core.
+    #[cold]
+    pub(in crate::coordinator) fn note_sighting(
+        &mut self,
+        key: Key<'_>,
+        version: Version,
+        holder: Peer,
+    ) {
+        if self.has_atomic_commit() {
+            self.evidence.note(self.hash(key), version, Some(holder.node));
+        }
+    }
+
+    /// This core's evidence on the `entries` of an inquiry.
+    pub(super) fn sightings_of(&self, entries: &[u8]) -> Vec<Sighting> {
+        self.evidence.about(Entry::all(entries).map(|it| (self.hash(it.key), it.known)))
     }
 
     /// Adds the former holders from which this core still has to copy the keys at `point`.

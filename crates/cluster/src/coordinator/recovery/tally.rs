@@ -1,12 +1,27 @@
 //! The rules that decide an intent from the reports of the other replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::intents::Intent;
+use super::super::intents::{Intent, UndoPlace};
 use crate::identity::{Boot, NodeKey};
-use crate::message::{KeyReport, ReplicaReport};
+use crate::message::{KeyReport, ReplicaReport, Sighting};
 use crate::version::Version;
 use ringlane_types::key::KeyBuf;
+
+/// If no replica has reported a record for this many rounds, the record was never acknowledged or
+/// has been evicted, and an older one replaces it.
+const SOURCE_ROUNDS: u32 = 2;
+/// The same for a record under another replica's intent, whose rollback may wait for this one.
+const HIDDEN_SOURCE_ROUNDS: u32 = 40;
+
+/// What replaces the record of a discarded intent.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Replacement {
+    Undo(UndoPlace),
+    /// This version from another node.
+    Copy(NodeKey, Version),
+    Nothing,
+}
 
 /// Another node that is a replica of the tag, or was one when an intent was written.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +39,7 @@ pub(super) struct Respondent<'r> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ruling {
     Commit,
-    /// This core's records are to be replaced by those of the other replicas.
+    /// This core's records are to be rolled back.
     Discard,
     /// A missing report could change the outcome.
     Wait,
@@ -40,6 +55,10 @@ pub(super) struct Tally<'t> {
     pub keys: &'t [KeyBuf],
     /// The decided version that each key had here.
     pub bases: BTreeMap<KeyBuf, Version>,
+    /// The keys that this core can restore by itself.
+    pub undo: BTreeMap<KeyBuf, UndoPlace>,
+    /// The evidence of all nodes.
+    pub sightings: BTreeSet<Sighting>,
     pub respondents: Vec<Respondent<'t>>,
 }
 
@@ -65,28 +84,46 @@ impl Tally<'_> {
         certain + others.filter(|(it, boot)| counts(it, *boot)).count() >= self.commit_quorum
     }
 
+    fn has_applied(&self, witness: &Respondent<'_>, intent: &Intent) -> bool {
+        let sighting = Sighting { version: intent.version, holder: Some(witness.node) };
+        witness.holds(intent) || self.sightings.contains(&sighting)
+    }
+
+    /// Whether a node has committed `intent`, or has a record of it without being a witness.
+    fn was_seen_committed(&self, intent: &Intent) -> bool {
+        let is_outsider =
+            |node| node != self.me.0 && intent.witnesses.iter().all(|it| it.0 != node);
+        let from = self.sightings.range(Sighting { version: intent.version, holder: None }..);
+        from.take_while(|it| it.version == intent.version)
+            .any(|it| it.holder.is_none_or(is_outsider))
+    }
+
     /// Whether all nodes have reported that still can.
     pub(super) fn is_complete(&self) -> bool {
         self.respondents.iter().all(|it| it.report.is_some() || it.is_gone)
     }
 
-    /// Decides `intent`. It `is_viable` if all its records are here and its predecessors have
-    /// committed.
-    pub(super) fn rule(&self, intent: &Intent, is_viable: bool) -> Ruling {
+    /// Decides `intent`, on which some of the `later` intents may build. It `is_viable` if all its
+    /// records are here and its predecessors have committed.
+    pub(super) fn rule(&self, intent: &Intent, later: &[Intent], is_viable: bool) -> Ruling {
         let mut states = intent.keys.iter().flat_map(|(key, _)| self.states(key));
         if states.any(|(_, state)| state.decided == intent.version)
-            || self.is_quorum(intent, |it, _| it.holds(intent))
+            || self.was_seen_committed(intent)
+            || self.is_quorum(intent, |it, _| self.has_applied(it, intent))
         {
             return Ruling::Commit;
         }
         let is_unchanged = |(it, boot): (&Respondent<'_>, Boot)| {
             it.replica == Some(boot) && it.report.is_none_or(|(sender, _)| sender == boot)
         };
-        // The replica that had a copy of the replaced records may have lost it.
-        let loses_base =
-            self.is_complete() && self.bases.iter().any(|(key, base)| self.source(key).1 < *base);
+        // A restart can lose the undo data, and the replica that had a copy may have lost that.
+        let is_lost = |(key, base): (&KeyBuf, &Version)| {
+            !self.undo.contains_key(key) && self.source(key).1 < *base
+        };
+        let loses_base = self.is_complete() && self.bases.iter().any(is_lost);
         if !loses_base && self.witnesses(intent).all(is_unchanged) {
-            let is_open = self.is_quorum(intent, |it, _| it.holds(intent) || it.report.is_none());
+            let is_open =
+                self.is_quorum(intent, |it, _| self.has_applied(it, intent) || it.report.is_none());
             return if is_open { Ruling::Wait } else { Ruling::Discard };
         }
         // The rules below depend on timing, so a coordinator that still runs decides for all.
@@ -103,7 +140,7 @@ impl Tally<'_> {
         if !self.is_complete() || self.respondents.iter().any(has_other_view) {
             return Ruling::Wait;
         }
-        let should_stay = loses_base || !self.has_conflict(intent);
+        let should_stay = loses_base || !self.has_conflict_in_chain(intent, later);
         if is_viable && should_stay && self.reaches_every_quorum(intent) {
             Ruling::Commit
         } else {
@@ -111,12 +148,15 @@ impl Tally<'_> {
         }
     }
 
-    /// Makes the records of a committed intent the bases of its successors.
-    pub(super) fn advance_bases(&mut self, committed: &Intent) {
-        for (key, _) in &committed.keys {
-            let base = self.bases.get_mut(key).expect("every written key has a base");
-            *base = committed.version.max(*base);
-        }
+    /// Whether `intent` or one of its successors has a conflict. A successor without undo data
+    /// could not be rolled back alone.
+    fn has_conflict_in_chain(&self, intent: &Intent, later: &[Intent]) -> bool {
+        let mut chain = BTreeSet::from([intent.version]);
+        let mut successors = later.iter().filter(|it| {
+            it.predecessors.iter().any(|version| chain.contains(version))
+                && chain.insert(it.version)
+        });
+        self.has_conflict(intent) || successors.any(|it| self.has_conflict(it))
     }
 
     /// Whether a replica without `intent` has a write of its keys that the intent has not seen.
@@ -174,10 +214,29 @@ impl Tally<'_> {
         newest.map_or((None, Version::NONE), |(node, state)| (Some(node), state.decided))
     }
 
-    /// Whether some node can send the newest decided record of `key` that any node knows of.
-    pub(super) fn has_source(&self, key: &KeyBuf) -> bool {
-        let known = self.states(key).map(|(_, state)| state.decided);
-        self.source(key).1 >= known.fold(self.bases[key], Version::max)
+    /// Where the replacement of `key` comes from, which the intents have written since version
+    /// `oldest`. `None` while it is worth waiting for a better one, after so many complete `rounds`.
+    pub(super) fn replacement(
+        &self,
+        key: &KeyBuf,
+        oldest: Version,
+        rounds: u32,
+    ) -> Option<Replacement> {
+        let reported = self.states(key).map(|(_, it)| it.decided).max().unwrap_or(Version::NONE);
+        let (undo, (node, available)) = (self.undo.get(key), self.source(key));
+        // A newer write may have replaced a committed intent, whose quorum includes this core.
+        if let Some(undo) = undo.filter(|it| reported < oldest || reported <= it.version) {
+            return Some(Replacement::Undo(*undo));
+        }
+        let patience = if available < reported { HIDDEN_SOURCE_ROUNDS } else { SOURCE_ROUNDS };
+        if available < reported.max(self.bases[key]) && rounds < patience {
+            return None;
+        }
+        Some(match (undo, node) {
+            (Some(undo), _) if undo.version >= available => Replacement::Undo(*undo),
+            (_, Some(node)) if available != Version::NONE => Replacement::Copy(node, available),
+            _ => Replacement::Nothing,
+        })
     }
 }
 

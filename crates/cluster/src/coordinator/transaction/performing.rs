@@ -4,6 +4,7 @@ use super::work::{ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, REQUEST_WORK, 
 use super::{Coordinator, Effects, ReplicaStore, Turn, Version};
 use crate::amendment::Draft;
 use crate::coordinator::attempts::Held;
+use crate::coordinator::intents::UndoRecord;
 use crate::record::{Record, RecordBuf};
 use ringlane_functions::Chain;
 use ringlane_types::call::{Arguments, Call, Function};
@@ -288,6 +289,7 @@ impl Coordinator {
                 return Err(Refusal::NoMemory);
             }
             if state.prior.is_none() {
+                state.undo = work.needs_undo.then(|| UndoRecord::keep(key, turn.store, turn.now));
                 let held = self.attempts.disclose(key, turn.store, turn.now);
                 let prior = RecordBuf::copied(&held.unwrap_or(Record::deleted(Version::NONE)));
                 if prior.get().is_large() {

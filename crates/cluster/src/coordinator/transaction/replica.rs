@@ -205,7 +205,7 @@ impl Coordinator {
                     return true;
                 }
                 let before = records.len();
-                *is_complete = *is_complete && self.add_newer(&entry, records, turn);
+                *is_complete = *is_complete && self.add_newer(from, &entry, records, turn);
                 budget.spend(LOOK_WORK + (records.len() - before) / COPIED_BYTES_PER_WORK);
             }
             Stage::Judging { is_promised, state, is_behind } => {
@@ -281,12 +281,16 @@ impl Coordinator {
     /// if it is older. False if there is no room for it.
     fn add_newer<S: ReplicaStore, O: Effects>(
         &mut self,
+        from: Peer,
         &Entry { key, known, .. }: &Entry<'_>,
         records: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let record = self.attempts.disclose(key, turn.store, turn.now);
         let stored = record.map_or(Version::NONE, |record| record.version);
+        if stored < known {
+            self.note_sighting(key, known, from);
+        }
         if stored < known && self.has_atomic_commit() && !self.catch_ups.is_resting(key, turn.now) {
             Entry { key, known: stored, record: None }.write(records);
         }

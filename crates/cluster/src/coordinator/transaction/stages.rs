@@ -126,7 +126,11 @@ impl Coordinator {
         let mut transaction = task.transaction.take().expect("only these have steps");
         transaction.run_bytes = 0;
         let budget = Budget::new(pace, self.settings.slice_work, turn);
-        let mut work = Work { transaction: &mut transaction, version: task.version, budget };
+        let needs_undo = (transaction.keys.len() > 1
+            || self.intents.tag(task.asked.point).is_some())
+            && self.can_be_intent(task);
+        let mut work =
+            Work { transaction: &mut transaction, version: task.version, budget, needs_undo };
         let mut outcome = None;
         while outcome.is_none() && !work.budget.is_spent(turn) {
             outcome = self.advance(&mut run, &mut work, task, turn);
@@ -202,7 +206,8 @@ impl Coordinator {
             (Stage::Committing, Some(at)) => self.commit_key((work, at), task, turn),
             (Stage::Committing, None) => return Some(Ok(())),
             (Stage::Removing(_), Some(at)) => {
-                let state = &work.transaction.keys[at];
+                let state = &mut work.transaction.keys[at];
+                state.undo.take().iter_mut().for_each(|undo| undo.release(turn.store));
                 work.budget.spend(if state.prior.is_some() { REQUEST_WORK } else { 0 });
                 state.remove(work.version, turn);
             }

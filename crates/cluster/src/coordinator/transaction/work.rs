@@ -39,6 +39,8 @@ pub(super) struct Work<'t> {
     pub transaction: &'t mut Transaction,
     pub version: Version,
     pub budget: Budget,
+    /// It may become an intent.
+    pub needs_undo: bool,
 }
 
 /// The work that is left of a slice.
