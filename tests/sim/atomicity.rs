@@ -23,6 +23,16 @@ fn with_lists(seed: u64) -> Options {
     Options { collections: true, shards: true, keeps_memory, slice_work, ..with_counters(seed) }
 }
 
+fn with_clock_steps(seed: u64) -> Options {
+    Options { cluster_time: true, skew_max: 5000, ..with_counters(seed) }
+}
+
+fn with_graceful_stops(seed: u64) -> Options {
+    let usual = with_counters(seed);
+    let nodes = usize::from(usual.replication.replicas()) + 2;
+    Options { stops_early: true, nodes, keeps_data: false, ..usual }
+}
+
 fn audit(count: u64, options: fn(u64) -> Options) {
     let count = if cfg!(debug_assertions) { count / 20 } else { count };
     let count = setting("RINGLANE_SIM_SEEDS").unwrap_or(count);
@@ -42,13 +52,36 @@ fn each_job_is_in_exactly_one_list_whatever_fails() {
 }
 
 #[test]
+fn clock_steps_change_no_total() {
+    audit(100, with_clock_steps);
+}
+
+#[test]
+fn graceful_stops_change_no_total() {
+    audit(60, with_graceful_stops);
+}
+
+#[test]
+fn a_transaction_commits_if_a_lost_replica_has_passed_on_one_of_its_keys() {
+    run_seeds(6197, 1, with_counters);
+}
+
+#[test]
+fn a_node_rejoins_with_data_from_before_the_cluster_shrank_to_two() {
+    run_seeds(9317, 1, with_counters);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.
-    for seed in [29, 98, 112, 320] {
+    // 1937: all nodes restarted during a chain of intents. 7665 and 8181: the only replica with the
+    // former record crashed. 6552 and 11397: all replicas had intents on the key.
+    for seed in [29, 98, 112, 320, 1937, 6552, 7665, 8181, 11397] {
         run_seeds(seed, 1, with_counters);
     }
     run_seeds(160, 2, with_lists);
+    run_seeds(2579, 1, with_lists);
 }
 
 #[test]

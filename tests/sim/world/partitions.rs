@@ -15,19 +15,22 @@ use crate::workload::Kind;
 
 impl World {
     /// The minority acknowledges no write and decides nothing, and no acknowledged write is lost.
+    /// Clients of all nodes transfer amounts and audit the totals meanwhile.
     pub fn outlast_a_partition(seed: u64) -> Result<(), String> {
         let nodes = [3, 5, 5][seed as usize % 3];
         let options = Options {
             replication: Replication::new(3, 2, 2).expect("valid"),
             nodes,
             keeps_data: true,
+            transfers: true,
+            limited_reads: false,
             trace: crate::setting("RINGLANE_SIM_TRACE") == Some(seed),
             ..Options::without_faults(seed)
         };
         let mut world = Self::new(seed, options);
         let is_patient = seed % 8 == 4;
         let forget_after = Duration::from_secs(if is_patient { 600 } else { 15 });
-        (world.deployment.forget_after, world.workload.active) = (Some(forget_after), false);
+        world.deployment.forget_after = Some(forget_after);
         (0..nodes).for_each(|at| world.start_node(at));
         world.wait_for("the members", |world| world.is_healthy())?;
         let mut stored = world.store_keys(0, 0..20)?;
@@ -66,6 +69,7 @@ impl World {
         world.network.heal();
         world.pass(Duration::from_secs(30))?;
         world.wait_for("one cluster", |world| world.is_healthy())?;
+        assert!(world.workload.transactions > 0, "the totals were audited");
         (0..nodes).try_for_each(|at| world.expect_keys(at, &stored, true))
     }
 

@@ -15,11 +15,14 @@ impl World {
         let options = Options {
             replication: Replication::new(3, quorum, quorum).expect("valid"),
             nodes: 3,
+            transfers: true,
+            limited_reads: false,
             keeps_data: seed % 4 < 2,
             ..Options::without_faults(seed)
         };
         let mut world = Self::new(seed, options);
-        world.workload.active = false;
+        // Each strict cluster keeps totals of its own.
+        world.workload.active = quorum > 1;
         world.deployment.joins.extend((3..6).map(|at| (at, vec![4, 5, 6])));
         (0..6).for_each(|at| world.start_node(at));
         world.pass(Duration::from_secs(15))?;

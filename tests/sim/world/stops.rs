@@ -33,10 +33,15 @@ impl World {
             node.governor.handle(GovernorEvent::Released { core, epoch }, now, &mut Vec::new());
             is_released &= epoch.is_some();
         }
-        // An exit that a member does not hear of is a crash for that member.
+        if !is_released || node.governor.is_needed() {
+            return false;
+        }
+        // An exit that another node does not hear of is a crash for that node.
         let members = node.governor.members();
-        let is_heard = members.iter().all(|it| it.weight.is_none() || it.health != Health::Dead);
-        is_released && is_heard && !node.governor.is_needed()
+        let is_heard = |key| members.iter().any(|it| it.key == key && it.health == Health::Alive);
+        let roster = node.governor.roster().cloned().expect("a released node has a roster");
+        let running = self.nodes.iter().filter(|other| other.running).map(Node::key);
+        running.chain(roster.members().iter().map(|member| member.key)).all(is_heard)
     }
 
     fn begin_stop(&mut self, at: usize) {
