@@ -72,6 +72,29 @@ fn a_node_rejoins_with_data_from_before_the_cluster_shrank_to_two() {
 }
 
 #[test]
+fn a_second_bootstrap_from_the_same_data_erases_nothing() {
+    // 30025: two nodes bootstrapped as a partition healed. 4181: one did as it resumed from a pause.
+    run_seeds(30025, 1, with_counters);
+    run_seeds(4181, 1, with_lists);
+}
+
+#[test]
+fn a_stopping_cluster_accepts_no_writes_for_the_ranges_of_a_restarted_node() {
+    run_seeds(24441, 1, with_counters);
+    run_seeds(27641, 1, with_counters);
+}
+
+#[test]
+fn a_late_join_request_does_not_add_a_stopped_node() {
+    run_seeds(23442, 1, with_counters);
+}
+
+#[test]
+fn discarded_data_does_not_block_the_admission_of_its_node() {
+    run_seeds(25691, 1, with_counters);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.

@@ -400,12 +400,14 @@ impl Node {
                 governor::GovernorEffect::Notice(notice) => {
                     match &notice {
                         GovernorNotice::ViewChanged(view) => self.view = Some(view.clone()),
-                        GovernorNotice::RestartedEmpty(boot) => {
+                        GovernorNotice::Restarted { boot, kept } => {
                             (self.boot, self.view) = (*boot, None);
                             self.full.clear();
                             // New links count their frames from the start.
                             self.openers.clear();
-                            self.cores.iter_mut().for_each(|core| core.store.clear());
+                            if kept.is_none() {
+                                self.cores.iter_mut().for_each(|core| core.store.clear());
+                            }
                         }
                         GovernorNotice::Redundant => wants.is_redundant = true,
                         _ => {}

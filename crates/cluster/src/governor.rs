@@ -452,11 +452,14 @@ impl Governor {
             NodeMessage::Consensus(ConsensusMessage::Chain(_)) if !self.may_learn_roster() => {}
             NodeMessage::Consensus(ConsensusMessage::Chain(chain))
                 if chain.last().is_some_and(|last| self.intercept_roster(last, now, effects)) => {}
+            NodeMessage::Consensus(ConsensusMessage::Chain(chain))
+                if self.intercept_rival_bootstrap(from, &chain, now, effects) => {}
             NodeMessage::Consensus(message) => {
                 // A late message must not add a node that has left or is gone.
                 if let ConsensusMessage::RequestChange(RosterChange::Add(member)) = &message
                     && !(member.key == from
                         && self.is_boot_alive(member)
+                        && !self.is_stopping(member)
                         && self.speaks_link_version(member))
                 {
                     return;
@@ -465,6 +468,7 @@ impl Governor {
             }
             NodeMessage::Status { stamp, epoch, settled, flushed, hot } => {
                 self.rebalancing.reported(from, Status { epoch, settled, heard: Some(now) });
+                self.returning.end_report(from);
                 self.hot_anywhere.read(hot, now);
                 // It is reported again every second, so one that is merely early is not lost.
                 if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {

@@ -61,14 +61,21 @@ pub enum GovernorNotice {
     /// A majority, or a write quorum of some keys, is dead; `None` when that has ended.
     Shortfall(Option<Attendance>),
     /// This node is stopping: its cores sync their records once it is off the roster.
-    Leaving,
+    Leaving {
+        /// No quorum of nodes stays, as when the whole cluster is restarted.
+        is_cluster_stopping: bool,
+    },
     /// Range transfers no longer wait for this node.
     Forgotten(ForgottenNode),
     /// This is to be saved with the node's data.
     Vouched(Arc<Provenance>),
     /// Everything up to this is flushed.
     Flushed(Flushed),
-    /// This node begins a new boot, without data or membership: another history of the cluster
-    /// wins.
-    RestartedEmpty(Boot),
+    /// This node begins a new boot without membership, because another history of the cluster wins.
+    Restarted {
+        /// The new boot.
+        boot: Boot,
+        /// The provenance of the data that the cores keep; `None` if they drop it.
+        kept: Option<Arc<Provenance>>,
+    },
 }

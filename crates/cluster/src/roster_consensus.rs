@@ -133,6 +133,11 @@ impl RosterConsensus {
         self.log.back()
     }
 
+    /// The roster with which the cluster was bootstrapped, while the log reaches back to it.
+    pub(crate) fn first_roster(&self) -> Option<&Arc<Roster>> {
+        self.log.front().filter(|roster| roster.epoch == 1)
+    }
+
     /// Handles one event; appends its effects to `effects`.
     pub fn handle(
         &mut self,

@@ -88,7 +88,7 @@ impl CoreCluster {
                 CoreCommand::Link(link) => self.links.add(link),
                 CoreCommand::Unlink(node, boot) => self.links.end_node(node, boot),
                 CoreCommand::Notice(notice) => {
-                    if let GovernorNotice::RestartedEmpty(_) = notice {
+                    if let GovernorNotice::Restarted { .. } = notice {
                         self.links.end_all();
                     }
                     return Some(CoreUpdate::Notice(notice));

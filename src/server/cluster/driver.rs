@@ -285,7 +285,7 @@ impl ClusterDriver {
                 self.send_to_cores(|| CoreCommand::Unlink(node, boot));
             }
             GovernorEffect::Notice(notice) => {
-                if let GovernorNotice::RestartedEmpty(boot) = notice {
+                if let GovernorNotice::Restarted { boot, .. } = notice {
                     // Links of the previous boot would show the others the wrong one.
                     let party = Party { boot, ..Party::clone(&self.party()) };
                     *self.party.borrow_mut() = Arc::new(party);

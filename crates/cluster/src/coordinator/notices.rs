@@ -16,6 +16,7 @@ use super::operation::{Ending, Progress, Step};
 use super::phase::Phase;
 use super::topology::Meeting;
 use super::{Coordinator, Effects, Timer, Turn};
+use crate::provenance::Provenance;
 use ringlane_types::time::Instant;
 
 impl Coordinator {
@@ -42,7 +43,11 @@ impl Coordinator {
                     transfers.begin_sweep(&mut shared);
                 }
             }
-            GovernorNotice::Leaving => self.begin_leaving(turn.now),
+            GovernorNotice::Leaving { is_cluster_stopping } => {
+                self.begin_leaving(turn.now);
+                let Duties { transfers, mut shared, .. } = self.duties();
+                transfers.on_cluster_stopping(is_cluster_stopping, &mut shared, turn);
+            }
             GovernorNotice::Forgotten(forgotten) => {
                 let Duties { transfers, mut shared, .. } = self.duties();
                 transfers.on_forgotten(forgotten, &mut shared, turn);
@@ -60,7 +65,7 @@ impl Coordinator {
             }
             GovernorNotice::Vouched(provenance) => self.vouched.provenance = Some(provenance),
             GovernorNotice::Flushed(flushed) => self.flush(&flushed, turn),
-            GovernorNotice::RestartedEmpty(boot) => self.restart_empty(boot, turn),
+            GovernorNotice::Restarted { boot, kept } => self.restart(boot, kept.as_deref(), turn),
         }
     }
 
@@ -166,15 +171,20 @@ impl Coordinator {
         }
     }
 
-    /// This node begins a new boot: its store is empty; its membership and everything in progress
-    /// are gone. What other nodes are like, and the clock, stay.
-    fn restart_empty<S: ReplicaStore, O: Effects>(
+    /// Begins a new boot, without membership or operations, and with data only if it is `kept`.
+    /// The clock and the facts about other nodes stay.
+    fn restart<S: ReplicaStore, O: Effects>(
         &mut self,
         boot: Boot,
+        kept: Option<&Provenance>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        self.abandon_hold(turn);
-        turn.store.clear();
+        if kept.is_some() {
+            self.settle_hold(turn);
+        } else {
+            self.abandon_hold(turn);
+            turn.store.clear();
+        }
         for id in self.operations.ids(|_| true) {
             self.with(id, turn, |_, _, _| Step::End(Ending::Uncertain));
         }
@@ -189,5 +199,8 @@ impl Coordinator {
         self.counters = former.counters;
         self.operations = former.operations;
         assert!(self.view().is_none(), "a new boot is a member of nothing yet");
+        if let Some(provenance) = kept {
+            self.restore(provenance, turn);
+        }
     }
 }

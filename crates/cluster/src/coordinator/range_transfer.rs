@@ -69,6 +69,8 @@ pub(super) struct RangeTransfers {
     sweep: Option<u64>,
     /// When the latest view took effect. It may name members that gossip has not shown yet.
     view_since: Instant,
+    /// This node is stopping with most others, which will return with their data.
+    is_cluster_stopping: bool,
 }
 
 /// The progress of copying from one holder.
@@ -151,6 +153,7 @@ impl RangeTransfers {
             synced_cores: BTreeMap::new(),
             sweep: None,
             view_since: Instant::default(),
+            is_cluster_stopping: false,
         }
     }
 
@@ -255,6 +258,10 @@ impl RangeTransfers {
     /// A node that has synced its records, or that an operator has forgotten, is not waited for.
     fn note_gone_sources(&mut self, shared: &mut Shared<'_>, now: Instant) {
         shared.timers.set(Timer::LostSources, None);
+        // Writes to a range without its last holder would later overwrite that holder's records.
+        if self.is_cluster_stopping {
+            return;
+        }
         let Some(placement) = &mut shared.topology.placement else { return };
         let roster = placement.view.roster().clone();
         let patience = match shared.settings.replication.is_strict() {

@@ -462,7 +462,7 @@ fn a_request_that_times_out_without_a_view_reports_its_own_needs() {
     let key = bench.own_key();
     let timeout = RetentionTimes::default().operation;
     bench.ask(1, 0, &key, set(b"v"));
-    let notice = GovernorNotice::RestartedEmpty(Boot(2));
+    let notice = GovernorNotice::Restarted { boot: Boot(2), kept: None };
     bench.with(|coordinator, turn| coordinator.notice(notice, turn));
     for (command, needed) in [(set(b"v"), 3), (get(), 2), (get(), 2), (set(b"v"), 3)] {
         bench.ask(1, 0, &key, command);

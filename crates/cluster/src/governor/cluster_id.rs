@@ -1,7 +1,11 @@
 //! This node's cluster id, and what happens when it meets another cluster's roster.
 
+use std::sync::Arc;
+
 use super::{Governor, GovernorEffect};
 use crate::affiliation::Affiliation;
+use crate::identity::{Identity, NodeKey};
+use crate::link::VERSION_MIN;
 use crate::roster::{MemberData, Roster};
 use ringlane_types::time::Instant;
 
@@ -49,15 +53,60 @@ impl Governor {
         }
     }
 
-    /// Gives up this node's roster and data, and joins the cluster of `winner`.
+    /// Handles the chain of a node that has bootstrapped the same stored cluster a second time, as
+    /// one can after a pause or partition. Returns whether that has decided the chain's fate.
+    ///
+    /// A bootstrap takes effect only when all of its founders follow it. A node therefore gives
+    /// way only if its own bootstrap has lost a founder to the other one.
+    pub(super) fn intercept_rival_bootstrap(
+        &mut self,
+        from: NodeKey,
+        chain: &[Arc<Roster>],
+        now: Instant,
+        effects: &mut Vec<GovernorEffect>,
+    ) -> bool {
+        let (Some(own), Some(first), Some(last)) =
+            (self.consensus.first_roster(), chain.first(), chain.last())
+        else {
+            return false;
+        };
+        let is_rival = (first.epoch, first.lineage) == (1, own.lineage)
+            && first.digest() != own.digest()
+            && first.link_version().min(own.link_version()) > VERSION_MIN
+            && first.restored_after(None).any(|it| own.has(it.key, it.boot));
+        let is_own_unused = self.roster() == Some(own) && self.rebalancing.own_settled() == 0;
+        let is_other_unused =
+            last.epoch == 1 && self.rebalancing.status(from).is_none_or(|it| it.settled == 0);
+        if !is_rival || !is_own_unused && !is_other_unused {
+            return false;
+        }
+        let Identity { key, boot, .. } = *self.identity();
+        let has_lost_founder = own.member(from).is_some_and(|it| self.is_boot_alive(it));
+        let loses_tie = !first.has(key, boot) || last.supersedes(own);
+        if is_own_unused && (!is_other_unused || has_lost_founder && loses_tie) {
+            self.yield_to(last, now, effects);
+        }
+        true
+    }
+
+    /// Gives up this node's roster and joins the cluster of `winner`. Loaded data is kept if the
+    /// roster never took effect here, and is then judged like that of any returning node.
     pub(super) fn yield_to(
         &mut self,
         winner: &Roster,
         now: Instant,
         effects: &mut Vec<GovernorEffect>,
     ) {
-        let why = "joining a longer, diverged history of this cluster without data";
-        self.restart_empty(why, now, effects);
+        let is_unused = self.returning.is_unconfirmed() && self.rebalancing.own_settled() == 0;
+        let kept = self.vouching.provenance.clone();
+        if let Some(kept) = kept.filter(|data| is_unused && data.lineage == winner.lineage) {
+            let why =
+                "another node has bootstrapped this cluster too: joining with the loaded data";
+            self.restart(why, Some(kept), now, effects);
+        } else {
+            let why = "joining a longer, diverged history of this cluster without data";
+            self.restart_empty(why, now, effects);
+        }
         self.membership.follow(Affiliation::Permanent(winner.lineage), now);
     }
 }

@@ -16,7 +16,7 @@ const UNSETTLED_EPOCHS_MAX: u64 = 8;
 /// What a governor knows about departures. Each table has at most one entry per node or core.
 #[derive(Debug, Default)]
 pub(super) struct Departures {
-    /// Other members that are stopping.
+    /// Other nodes that are stopping, or have stopped.
     stopping: BTreeMap<NodeKey, Boot>,
     /// For each core of this node, the epoch in which no other node depends on it.
     pub released: BTreeMap<usize, Option<u64>>,
@@ -47,10 +47,15 @@ impl Governor {
     fn leaves_a_quorum(&self) -> bool {
         let Some(roster) = self.roster().filter(|it| self.syncs_on_leave(it)) else { return false };
         let alive = || roster.members().iter().filter(|member| self.is_boot_alive(member));
-        let stays = |it: &&RosterMember| self.departures.stopping.get(&it.key) != Some(&it.boot);
+        let stays = |it: &&RosterMember| !self.is_stopping(it);
         let replication = self.settings.replication.as_agreed(roster.quorums);
         alive().count() + 1 > roster.members().len() / 2
             && alive().filter(stays).count() >= replication.larger_quorum().into()
+    }
+
+    /// Whether another node has announced its stop.
+    pub(super) fn is_stopping(&self, member: &RosterMember) -> bool {
+        self.departures.stopping.get(&member.key) == Some(&member.boot)
     }
 
     fn syncs_on_leave(&self, roster: &Roster) -> bool {
@@ -65,9 +70,12 @@ impl Governor {
         if self.syncs_on_leave(&roster) {
             let stopping = LeaveMessage::Stopping(self.identity().boot);
             self.send_to_all(&NodeMessage::Leave(stopping), effects);
-            effects.push(GovernorEffect::Notice(GovernorNotice::Leaving));
+            let is_cluster_stopping = self.settings.keeps_data && !self.leaves_a_quorum();
+            effects.push(GovernorEffect::Notice(GovernorNotice::Leaving { is_cluster_stopping }));
         }
-        self.departures.stopping.retain(|node, boot| roster.has(*node, *boot));
+        self.departures.stopping.retain(|node, boot| {
+            self.known.get(node).is_some_and(|known| known.identity.boot == *boot)
+        });
         for (node, boot) in std::mem::take(&mut self.departures.forgetting) {
             if !roster.has(node, boot) {
                 self.note_forgotten(ForgottenNode { node, boot, epoch: roster.epoch }, effects);

@@ -1,4 +1,6 @@
-//! A new boot within the same process, for a node whose data must not be used any more.
+//! A new boot within the same process, for a node that must give up its membership.
+
+use std::sync::Arc;
 
 use rand::RngExt;
 
@@ -10,14 +12,27 @@ use super::{Governor, GovernorEffect, liveness};
 use crate::governor_notice::GovernorNotice;
 use crate::identity::{Boot, Identity};
 use crate::membership::{Membership, MembershipEvent};
+use crate::provenance::Provenance;
 use crate::roster_consensus::RosterConsensus;
 use ringlane_types::time::Instant;
 
 impl Governor {
-    /// This node joins its cluster as if it had just been started, for this reason.
+    /// Drops the data for this reason, and joins the cluster as a node that has just started.
     pub(super) fn restart_empty(
         &mut self,
         why: &str,
+        now: Instant,
+        effects: &mut Vec<GovernorEffect>,
+    ) {
+        effects.push(GovernorEffect::DataRejected(why.into()));
+        self.restart(why, None, now, effects);
+    }
+
+    /// Joins the cluster as a node that has just started with the `kept` data.
+    pub(super) fn restart(
+        &mut self,
+        why: &str,
+        kept: Option<Provenance>,
         now: Instant,
         effects: &mut Vec<GovernorEffect>,
     ) {
@@ -25,7 +40,6 @@ impl Governor {
         let boot = Boot(now.as_millis().max(old.boot.0 + 1));
         assert!(boot > old.boot, "what this node was promised as its former self is over");
         log(effects, true, old.key.0, why.into());
-        effects.push(GovernorEffect::DataRejected(why.into()));
         let identity = Identity::new(&old.id, boot, old.gossip, old.link);
         // Live nodes are found again through these.
         let mut settings = self.settings.membership.clone();
@@ -46,7 +60,11 @@ impl Governor {
         self.departures = Default::default();
         self.standing = Standing::New;
         (self.returning, self.vouching, self.majority) = Default::default();
-        effects.push(GovernorEffect::Notice(GovernorNotice::RestartedEmpty(boot)));
+        let notice = GovernorNotice::Restarted { boot, kept: kept.clone().map(Arc::new) };
+        effects.push(GovernorEffect::Notice(notice));
+        if let Some(provenance) = kept {
+            self.restore(provenance);
+        }
         effects.push(GovernorEffect::Notice(GovernorNotice::Flushed(self.flushed)));
         self.gossip(MembershipEvent::Start, now, effects);
     }

@@ -30,6 +30,8 @@ pub(super) struct Returning {
     pub brought: Option<Brought>,
     /// Other nodes that have some, and no cluster.
     pub others: BTreeMap<NodeKey, (RosterMember, Provenance)>,
+    /// The node whose report is being read, if that has described its data.
+    reporter: Option<NodeKey>,
 }
 
 /// What has become of this node's old data.
@@ -65,6 +67,13 @@ impl Returning {
     /// Whether another node is waiting with data.
     pub(super) fn has_met_any(&self) -> bool {
         !self.others.is_empty()
+    }
+
+    /// Forgets the data of `node` unless the report that ends with its status has described it.
+    pub(super) fn end_report(&mut self, node: NodeKey) {
+        if self.reporter.take() != Some(node) {
+            self.others.remove(&node);
+        }
     }
 
     /// All members have what is theirs, this node among them.
@@ -103,12 +112,12 @@ impl Governor {
     pub(super) fn note_brought(&mut self, from: NodeKey, brought: (RosterMember, Provenance)) {
         if brought.0.key == from && !brought.0.is_replaced() {
             self.returning.others.insert(from, brought);
+            self.returning.reporter = Some(from);
         }
     }
 
     /// A member has sent its status, with the flushes that it knows of.
     pub(super) fn member_heard(&mut self, member: NodeKey, effects: &mut Vec<GovernorEffect>) {
-        self.returning.others.remove(&member);
         if self.returning.is_unjudged() {
             self.returning.own = OldData::Unjudged;
             // This node may be one of its founders.

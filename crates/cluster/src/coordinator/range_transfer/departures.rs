@@ -19,6 +19,18 @@ impl RangeTransfers {
         self.rebalanced
     }
 
+    /// Records whether most nodes are stopping. No source is given up meanwhile.
+    pub(in crate::coordinator) fn on_cluster_stopping<S: ReplicaStore, O: Effects>(
+        &mut self,
+        is_stopping: bool,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if std::mem::replace(&mut self.is_cluster_stopping, is_stopping) && !is_stopping {
+            self.on_liveness(shared, turn);
+        }
+    }
+
     /// Stops waiting for a forgotten node.
     pub(in crate::coordinator) fn on_forgotten<S: ReplicaStore, O: Effects>(
         &mut self,
