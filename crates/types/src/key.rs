@@ -25,7 +25,8 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
     if has_brace(key) { tag_in_braces(key) } else { key }
 }
 
-/// The end of the reserved keys under which a cluster node stores its undecided transactions.
+/// The end of the reserved keys under which a cluster node stores its undecided transactions. They
+/// begin with `{tag}` and 12 bytes that number them.
 pub const INTENT_SUFFIX: &[u8] = b"\0ringlane-intent";
 
 /// Whether `key` is such a key. It is not listed, announced or replicated.
@@ -67,6 +68,13 @@ fn braces(word: &[u8; 8]) -> u64 {
 
 #[cold]
 fn tag_in_braces(key: &[u8]) -> &[u8] {
+    // The tag of an intent may be a whole key, and so contain a `}` itself.
+    if let Some((name, _)) =
+        key.strip_suffix(INTENT_SUFFIX).and_then(<[u8]>::split_last_chunk::<12>)
+        && let [b'{', tag @ .., b'}'] = name
+    {
+        return tag;
+    }
     let position = |bytes: &[u8], brace| bytes.iter().position(|byte| *byte == brace);
     let tag = position(key, b'{').and_then(|open| {
         let rest = &key[open + 1..];

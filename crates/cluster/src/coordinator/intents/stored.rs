@@ -29,7 +29,7 @@ const PART_BYTES: usize = 512;
 const SCAN_STEP: usize = 4096;
 
 impl Intent {
-    /// The key of a part. `None` if the tag cannot stand in braces.
+    /// The key of a part. `None` if the tag leaves no room for the rest.
     fn part_key(&self, part: u32, pinned: Databases) -> Option<KeyBuf> {
         let (first, version) = (self.first_key(), self.version.0.to_be_bytes());
         let tag = first.tag(pinned);
@@ -184,6 +184,18 @@ mod tests {
         }
         let key = intent(9, 1).part_key(1, Databases::NONE).unwrap();
         assert_eq!(key.bytes, b"{t}\0\0\0\0\0\0\0\x09\0\0\0\x01\0ringlane-intent");
+    }
+
+    #[test]
+    fn an_intent_is_stored_beside_a_key_with_a_closing_brace() {
+        for name in [&b"a}b"[..], b"{}b", b"}{"] {
+            let (store, pinned) = (&mut MapStore::default(), Databases::NONE);
+            let mut moved = intent(7, 1);
+            moved.keys[0].0 = Key::from(name).into();
+            moved.persist(true, store, pinned, NOW);
+            assert_eq!(moved.part_key(0, pinned).unwrap().get().tag(pinned), name);
+            assert_eq!(Intent::load_all(store, pinned, NOW)[0].keys, moved.keys);
+        }
     }
 
     #[test]
