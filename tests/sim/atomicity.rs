@@ -85,6 +85,11 @@ fn a_stopping_cluster_accepts_no_writes_for_the_ranges_of_a_restarted_node() {
 }
 
 #[test]
+fn outdated_undo_data_does_not_supersede_a_newer_record() {
+    run_seeds(113_085, 1, with_counters);
+}
+
+#[test]
 fn a_late_join_request_does_not_add_a_stopped_node() {
     run_seeds(23442, 1, with_counters);
 }

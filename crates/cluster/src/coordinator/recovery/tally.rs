@@ -207,6 +207,11 @@ impl Tally<'_> {
         self.witnesses(intent).any(|(it, _)| it.is_gone && it.report.is_none())
     }
 
+    /// Whether a rollback may have to supersede the records of a node that has not reported.
+    fn has_absent_respondent(&self) -> bool {
+        self.respondents.iter().any(|it| it.is_gone && it.report.is_none())
+    }
+
     /// The node that can send the newest decided record of `key`, and that record's version.
     pub(super) fn source(&self, key: &KeyBuf) -> (Option<NodeKey>, Version) {
         let available = self.states(key).filter(|(_, state)| state.stored == state.decided);
@@ -225,7 +230,9 @@ impl Tally<'_> {
         let reported = self.states(key).map(|(_, it)| it.decided).max().unwrap_or(Version::NONE);
         let (undo, (node, available)) = (self.undo.get(key), self.source(key));
         // A newer write may have replaced a committed intent, whose quorum includes this core.
-        if let Some(undo) = undo.filter(|it| reported < oldest || reported <= it.version) {
+        // Outdated undo data must not get a new version, or it would hide the newer record.
+        let may_be_outdated = reported < oldest && !self.has_absent_respondent();
+        if let Some(undo) = undo.filter(|it| may_be_outdated || reported <= it.version) {
             return Some(Replacement::Undo(*undo));
         }
         let patience = if available < reported { HIDDEN_SOURCE_ROUNDS } else { SOURCE_ROUNDS };
