@@ -90,6 +90,11 @@ fn outdated_undo_data_does_not_supersede_a_newer_record() {
 }
 
 #[test]
+fn an_intent_is_rolled_back_after_a_power_cut_without_the_other_holder() {
+    run_seeds(117_891, 1, with_counters);
+}
+
+#[test]
 fn a_late_join_request_does_not_add_a_stopped_node() {
     run_seeds(23442, 1, with_counters);
 }

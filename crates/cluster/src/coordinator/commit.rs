@@ -288,13 +288,7 @@ impl Coordinator {
     ) {
         intent.witnesses.retain(|(node, _)| *node != self.topology.me);
         if self.vouched.provenance.is_some() {
-            // With a commit quorum of two, the promising replica has the former records.
-            intent.persist(
-                self.do_replicas_keep_intents(),
-                turn.store,
-                self.settings.pinned,
-                turn.now,
-            );
+            intent.persist(turn.store, self.settings.pinned, turn.now);
         }
         // A sliced transaction can end after its tag has come into doubt.
         self.recoveries.remove(&point);

@@ -114,10 +114,6 @@ impl TagIntents {
         self.intents.iter()
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Intent> {
-        self.intents.iter_mut()
-    }
-
     fn position(&self, version: Version) -> Result<usize, usize> {
         self.intents.binary_search_by_key(&version, |intent| intent.version)
     }

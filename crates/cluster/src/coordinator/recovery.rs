@@ -220,8 +220,6 @@ impl Coordinator {
         if recovery.rounds > 0 {
             self.commit_proven(point, recovery, turn);
             recovery.has_news = self.roll_back_rest(point, recovery, turn);
-        } else {
-            self.persist_undo(point, turn);
         }
         if recovery.next_round > turn.now || self.intents.tag(point).is_none() {
             return;
@@ -242,16 +240,6 @@ impl Coordinator {
             if tally.is_complete() { recovery.complete_rounds + 1 } else { 0 };
         recovery.rounds = recovery.rounds.saturating_add(1);
         recovery.next_round = turn.now.after((CHECK_EVERY * recovery.rounds).min(INTERVAL_MAX));
-    }
-
-    /// Stores the undo data too, since the replica with a copy of it may be the one that has failed.
-    fn persist_undo<S: ReplicaStore, O>(&mut self, point: Point, turn: &mut Turn<'_, S, O>) {
-        let tag = self.intents.tag_mut(point).expect("the tag has intents");
-        turn.store.note_slice(SliceMark::Begins);
-        for intent in tag.iter_mut().filter(|it| it.stored_parts > 0) {
-            intent.persist(true, turn.store, self.settings.pinned, turn.now);
-        }
-        turn.store.note_slice(SliceMark::Ends);
     }
 
     fn unflushed_bases(&self, tag: &TagIntents) -> BTreeMap<KeyBuf, Version> {

@@ -38,17 +38,15 @@ impl Intent {
         (key.bytes.len() <= KEY_BYTES_MAX && key.get().tag(pinned) == tag).then_some(key)
     }
 
-    /// Writes the intent to `store`, in place of an earlier form of it.
+    /// Writes the intent to `store`.
     pub(in crate::coordinator) fn persist(
         &mut self,
-        with_undo: bool,
         store: &mut impl ReplicaStore,
         pinned: Databases,
         now: Instant,
     ) {
-        self.erase(store, pinned);
-        self.stored_parts = 0;
-        for part in self.encode(with_undo && !self.undo.is_empty()).chunks(PART_BYTES) {
+        assert!(self.stored_parts == 0, "an intent is stored once");
+        for part in self.encode().chunks(PART_BYTES) {
             let Some(key) = self.part_key(self.stored_parts, pinned) else { return };
             let record = Record::live(self.version, part, Deadline::NEVER);
             store.merge_beyond_limit(key.get(), &record, now);
@@ -95,9 +93,9 @@ impl Intent {
         intents
     }
 
-    fn encode(&self, with_undo: bool) -> Vec<u8> {
+    fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(PART_BYTES);
-        out.put_u8(if with_undo { FORMAT_WITH_UNDO } else { FORMAT_PLAIN });
+        out.put_u8(FORMAT_WITH_UNDO);
         out.put_u64(self.coordinator.0);
         put_rows(self.witnesses.iter().map(|(node, boot)| [node.0, boot.0]), &mut out);
         put_rows(self.predecessors.iter().map(|version| [version.0]), &mut out);
@@ -106,7 +104,7 @@ impl Intent {
             out.put_key(key.get());
             out.put_u64(base.0);
         }
-        for record in self.undo.iter().filter(|_| with_undo).map(|it| it.record.get()) {
+        for record in self.undo.iter().map(|it| it.record.get()) {
             let is_long = record.value_bytes() > UNDO_BYTES_MAX;
             let record = if is_long { Record::placeholder(record.version) } else { record };
             CollectionMessage::add_record(&record, &mut out);
@@ -178,10 +176,10 @@ mod tests {
     #[test]
     fn formats_are_stable() {
         let with_undo = [b"\x02", &FIXTURE[1..], UNDO_FIXTURE].concat();
-        for (has_undo, bytes) in [(false, FIXTURE), (true, &with_undo)] {
-            assert_eq!(intent(9, 1).encode(has_undo), bytes);
-            assert_eq!(Intent::decode(Version(9), bytes).unwrap().encode(has_undo), bytes);
-        }
+        assert_eq!(intent(9, 1).encode(), with_undo);
+        assert_eq!(Intent::decode(Version(9), &with_undo).unwrap().encode(), with_undo);
+        let plain = Intent::decode(Version(9), FIXTURE).unwrap();
+        assert_eq!(format!("{plain:?}"), format!("{:?}", intent(9, 1).outline()));
         let key = intent(9, 1).part_key(1, Databases::NONE).unwrap();
         assert_eq!(key.bytes, b"{t}\0\0\0\0\0\0\0\x09\0\0\0\x01\0ringlane-intent");
     }
@@ -192,7 +190,7 @@ mod tests {
             let (store, pinned) = (&mut MapStore::default(), Databases::NONE);
             let mut moved = intent(7, 1);
             moved.keys[0].0 = Key::from(name).into();
-            moved.persist(true, store, pinned, NOW);
+            moved.persist(store, pinned, NOW);
             assert_eq!(moved.part_key(0, pinned).unwrap().get().tag(pinned), name);
             assert_eq!(Intent::load_all(store, pinned, NOW)[0].keys, moved.keys);
         }
@@ -202,9 +200,7 @@ mod tests {
     fn whole_intents_are_loaded_and_incomplete_ones_removed() {
         let (store, pinned) = (&mut MapStore::default(), Databases::NONE);
         let mut intents = [intent(7, 2), intent(8, 10_000), intent(9, 200)];
-        for with_undo in [false, true] {
-            intents.iter_mut().for_each(|intent| intent.persist(with_undo, store, pinned, NOW));
-        }
+        intents.iter_mut().for_each(|intent| intent.persist(store, pinned, NOW));
         store.forget(intents[2].part_key(1, pinned).unwrap().get(), Version(9));
         let loaded = Intent::load_all(store, pinned, NOW);
         assert!(format!("{loaded:?}") == format!("{:?}", &intents[..2]));
