@@ -11,6 +11,7 @@ pub mod call;
 pub mod channel;
 pub mod codec;
 pub mod command;
+mod consistency;
 mod counters;
 pub mod data;
 mod database_map;

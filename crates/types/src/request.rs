@@ -13,6 +13,7 @@ use crate::key::{Database, Key};
 use crate::time::Deadline;
 
 pub use crate::allowance::{Allowance, NEEDS_SLICES};
+pub use crate::consistency::Consistency;
 pub use crate::marks::Marks;
 
 /// One operation on one key.
@@ -552,57 +553,5 @@ impl<'s> Value<'s> {
         let mut bytes = Vec::with_capacity(self.len());
         self.parts().for_each(|part| bytes.extend_from_slice(part));
         bytes
-    }
-}
-
-/// How many replicas must agree before a request is answered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum Consistency {
-    /// As configured for the cluster.
-    #[default]
-    Configured = 0,
-    /// One replica.
-    One = 1,
-    /// More than half of them.
-    Quorum = 2,
-    /// All of them.
-    All = 3,
-    /// As configured; but a read that finds no quorum takes what one replica has, marked
-    /// [`Marks::UNCONFIRMED`].
-    Stale = 4,
-}
-
-impl Consistency {
-    /// How many there are.
-    pub const COUNT: usize = 5;
-
-    /// The consistency with this code.
-    pub const fn from_code(code: u8) -> Option<Self> {
-        match code {
-            0 => Some(Self::Configured),
-            1 => Some(Self::One),
-            2 => Some(Self::Quorum),
-            3 => Some(Self::All),
-            4 => Some(Self::Stale),
-            _ => None,
-        }
-    }
-
-    /// The consistency that clients call so.
-    pub fn named(name: &[u8]) -> Option<Self> {
-        match name {
-            b"default" => Some(Self::Configured),
-            b"one" => Some(Self::One),
-            b"quorum" => Some(Self::Quorum),
-            b"all" => Some(Self::All),
-            b"stale" => Some(Self::Stale),
-            _ => None,
-        }
-    }
-
-    /// Whether it asks for the quorums of the cluster.
-    pub const fn is_configured(self) -> bool {
-        matches!(self, Self::Configured | Self::Stale)
     }
 }

@@ -11,11 +11,12 @@
 
 use std::time::Duration;
 
-use super::intents::{Intent, IntentWaiter, UndoRecord};
+use super::intents::{Intent, IntentWaiter};
 use super::operation::{Ending, Kind, Operation, Step, Task};
 use super::phase::{Ack, Phase, Write};
 use super::replicas::State;
 use super::transaction_keys::{Decision, Transaction};
+use super::undo::UndoRecord;
 use super::{Coordinator, Effects, Members, Timer, Turn};
 use crate::identity::NodeKey;
 use crate::link::Peer;

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::undo::UndoRecord;
 use super::{CoordinatorSettings, Members};
 use crate::identity::NodeKey;
 use crate::link::Peer;
@@ -17,9 +18,6 @@ use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::time::Instant;
 
 mod stored;
-mod undo;
-
-pub(super) use undo::UndoRecord;
 
 /// A tag with more bytes of intents takes no further transaction until they are decided. This
 /// bounds the size of an inquiry.

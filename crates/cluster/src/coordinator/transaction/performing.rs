@@ -4,7 +4,7 @@ use super::work::{ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, REQUEST_WORK, 
 use super::{Coordinator, Effects, ReplicaStore, Turn, Version};
 use crate::amendment::Draft;
 use crate::coordinator::attempts::Held;
-use crate::coordinator::intents::UndoRecord;
+use crate::coordinator::undo::UndoRecord;
 use crate::record::{Record, RecordBuf};
 use ringlane_functions::Chain;
 use ringlane_types::call::{Arguments, Call, Function};

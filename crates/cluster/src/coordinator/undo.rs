@@ -16,7 +16,7 @@ const EXPORT_BYTES: usize = 4 << 10;
 
 /// The former record of one key. It must end in [`UndoRecord::release`] or [`UndoRecord::restore`].
 #[derive(Debug)]
-pub(in crate::coordinator) struct UndoRecord {
+pub(super) struct UndoRecord {
     pub record: RecordBuf,
     /// The elements of a large collection that are not in `import` yet.
     export: Option<u64>,
@@ -25,11 +25,7 @@ pub(in crate::coordinator) struct UndoRecord {
 
 impl UndoRecord {
     /// Keeps the current record of `key`, which is about to change.
-    pub(in crate::coordinator) fn keep(
-        key: Key<'_>,
-        store: &mut impl ReplicaStore,
-        now: Instant,
-    ) -> Self {
+    pub(super) fn keep(key: Key<'_>, store: &mut impl ReplicaStore, now: Instant) -> Self {
         let record = store.read(key, now).map(|it| RecordBuf::copied(&it)).unwrap_or_default();
         let export =
             if record.get().is_large() { store.begin_pinned_export(key, now) } else { None };
@@ -42,17 +38,17 @@ impl UndoRecord {
     }
 
     /// The version that it can restore. `None` if the value is lost.
-    pub(in crate::coordinator) fn version(&self) -> Option<Version> {
+    pub(super) fn version(&self) -> Option<Version> {
         let is_whole = !self.record.get().is_large() || self.export.or(self.import).is_some();
         is_whole.then(|| self.record.version())
     }
 
-    pub(in crate::coordinator) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         if self.record.get().is_large() { EXPORT_BYTES } else { self.record.value_bytes() }
     }
 
     /// Copies the next piece of a large collection. False if no piece was left.
-    pub(in crate::coordinator) fn prepare(
+    pub(super) fn prepare(
         &mut self,
         key: Key<'_>,
         store: &mut impl ReplicaStore,
@@ -72,12 +68,7 @@ impl UndoRecord {
     }
 
     /// Stores the prepared record under `key`, whose aborted record has been removed.
-    pub(in crate::coordinator) fn restore(
-        &mut self,
-        key: Key<'_>,
-        store: &mut impl ReplicaStore,
-        now: Instant,
-    ) {
+    pub(super) fn restore(&mut self, key: Key<'_>, store: &mut impl ReplicaStore, now: Instant) {
         assert!(self.export.is_none(), "a collection is restored whole");
         if let Some(import) = self.import.take() {
             store.merge_imported(key, import, &self.record.get(), now);
@@ -87,7 +78,7 @@ impl UndoRecord {
     }
 
     /// Frees what it holds in the store.
-    pub(in crate::coordinator) fn release(&mut self, store: &mut impl ReplicaStore) {
+    pub(super) fn release(&mut self, store: &mut impl ReplicaStore) {
         self.export.take().into_iter().chain(self.import.take()).for_each(|it| store.abandon(it));
     }
 }
