@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, wait_for};
+use ringlane_harness::{Client, cpu, wait_for};
 
 use crate::scripting::run;
 use crate::transactions::{Ending, say};
@@ -91,6 +91,8 @@ fn nobody_sees_a_part(copies: &[&str]) {
 
 #[test]
 fn nobody_sees_a_part_of_a_long_script_at_any_replica() {
+    // A second node coordinates when the first is starved, and conflicting writes then fail.
+    let _cpu = cpu::exclusive();
     nobody_sees_a_part(&THREE_COPIES);
 }
 
