@@ -125,6 +125,29 @@ impl Coordinator {
         }
     }
 
+    /// Whether a write of `from` that was computed from `base` must wait, because it would replace
+    /// an undecided record that the sender may never have seen. If the sender then lost its data,
+    /// no report could tell whether the write builds on the intent.
+    #[cold]
+    pub(super) fn would_bury_intent<S: ReplicaStore, O>(
+        &mut self,
+        from: Peer,
+        (key, base): (Key<'_>, Version),
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let (point, held) = (self.point_of(key), turn.held_version(key));
+        let intent = self.intents.get_mut(point, held);
+        if intent.is_none_or(|intent| intent.coordinator == from.node) {
+            return false;
+        }
+        if base == held {
+            self.note_sighting(key, held, from);
+        } else if base > held {
+            self.doubt(point);
+        }
+        base > held
+    }
+
     /// Whether intents and their waiters have reached the limit of `--operation-memory`.
     pub(super) fn are_intents_full(&self) -> bool {
         self.intents.bytes() > self.settings.operation_bytes_max

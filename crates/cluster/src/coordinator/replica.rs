@@ -51,6 +51,10 @@ impl Coordinator {
                     self.act(from, bytes, message, turn);
                 }
             }
+            // A hint is sent again, and anti-entropy makes up for a repair.
+            Message::Merge { key, record, .. }
+                if !self.intents.is_empty()
+                    && self.would_bury_intent(from, (key, record.version), turn) => {}
             Message::Merge { ticket, key, record } => {
                 let lead = Lead { hint: ticket, ..Lead::of(from, record.version) };
                 let merged = self.duties().shared.merge(key, &record, lead, turn);
@@ -190,6 +194,12 @@ impl Coordinator {
         let asked = match *message {
             Message::Read { key, known, .. } => (key, known),
             Message::Fetch { key, .. } => (key, Version::NONE),
+            Message::Write { key, guard: Some(base), .. }
+                if self.would_bury_intent(from, (key, base), turn) =>
+            {
+                self.reply_not_ready(from, bytes, turn);
+                return true;
+            }
             // The reply to a write discloses no record.
             Message::Write { .. } => return false,
             _ => unreachable!("only these ask about a record"),

@@ -204,12 +204,7 @@ impl Tally<'_> {
 
     /// Whether a witness that has not reported may return later with the transaction on its disk.
     pub(super) fn may_return(&self, intent: &Intent) -> bool {
-        self.witnesses(intent).any(|(it, _)| it.is_gone && it.report.is_none())
-    }
-
-    /// Whether a rollback may have to supersede the records of a node that has not reported.
-    fn has_absent_respondent(&self) -> bool {
-        self.respondents.iter().any(|it| it.is_gone && it.report.is_none())
+        self.witnesses(intent).any(|(it, _)| it.is_absent())
     }
 
     /// The node that can send the newest decided record of `key`, and that record's version.
@@ -231,7 +226,8 @@ impl Tally<'_> {
         let (undo, (node, available)) = (self.undo.get(key), self.source(key));
         // A newer write may have replaced a committed intent, whose quorum includes this core.
         // Outdated undo data must not get a new version, or it would hide the newer record.
-        let may_be_outdated = reported < oldest && !self.has_absent_respondent();
+        let may_be_outdated =
+            reported < oldest && !self.respondents.iter().any(Respondent::is_absent);
         if let Some(undo) = undo.filter(|it| may_be_outdated || reported <= it.version) {
             return Some(Replacement::Undo(*undo));
         }
@@ -248,6 +244,11 @@ impl Tally<'_> {
 }
 
 impl Respondent<'_> {
+    /// Whether it is gone without a report, so that a rollback must supersede its records.
+    fn is_absent(&self) -> bool {
+        self.is_gone && self.report.is_none()
+    }
+
     fn holds(&self, intent: &Intent) -> bool {
         self.report.is_some_and(|(_, report)| report.intents.contains(&intent.version))
     }

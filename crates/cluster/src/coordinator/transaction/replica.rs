@@ -160,6 +160,10 @@ impl Coordinator {
             let keys = Entry::all(entries).map(|entry| (entry.key, entry.known));
             return self.clear_message(from, bytes, keys, turn);
         };
+        let mut written = Entry::all(entries).filter(|entry| entry.record.is_some());
+        if written.any(|it| self.would_bury_intent(from, (it.key, it.known), turn)) {
+            return Clearance::Refuse;
+        }
         let tag = Entry::all(entries).next().and_then(|first| self.intents.tag_of(first.key));
         let opens = matches!(state, CommitState::Undecided(_)) && self.do_replicas_keep_intents();
         let is_refused = opens && (self.are_intents_full() || tag.is_some_and(|it| it.is_in_doubt));
