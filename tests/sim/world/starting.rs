@@ -102,7 +102,8 @@ impl World {
 
     fn join_of(&self, at: usize) -> Vec<u8> {
         // A node joins only through its own `--join`, so operators keep a member in that list.
-        let stays = |other: &usize| self.nodes.get(*other).is_none_or(|it| !it.told_to_leave);
+        let stays =
+            |other: &usize| self.nodes.get(*other).is_none_or(|it| !it.told_to_leave || it.returns);
         let has_member = (0..self.options.nodes).any(|other| other != at && stays(&other));
         let listed = if has_member { self.options.nodes } else { self.nodes.len().max(1) };
         let all = || (1..=listed as u8).collect();

@@ -130,10 +130,16 @@ impl Governor {
             && self.waiting_data().any(includes_roster);
         // No roster was decided without half of the members, so a larger one is an earlier one.
         let has_half = 2 * members.iter().filter(|it| self.is_present(it)).count() >= members.len();
+        // Data from before a boot that the roster names cannot know of a later roster.
+        let is_earlier = |data: &Provenance| {
+            let member = roster.member(NodeKey::of(&data.node));
+            member.is_some_and(|it| data.current_until < Instant::from_millis(it.boot.0))
+        };
         (breaks_tie || self.missing_for_majority(&ids, attends).is_empty())
             && self
                 .waiting_data()
                 .filter(|data| !(has_half && !breaks_tie && includes_roster(data)))
+                .filter(|data| !is_earlier(data))
                 .all(|data| self.missing_for_majority(&data.members, attends).is_empty())
     }
 
