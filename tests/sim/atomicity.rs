@@ -95,6 +95,21 @@ fn an_intent_is_rolled_back_after_a_power_cut_without_the_other_holder() {
 }
 
 #[test]
+fn a_write_that_has_not_seen_an_intent_does_not_replace_one_of_its_keys() {
+    run_seeds(145_044, 1, with_counters);
+}
+
+#[test]
+fn a_member_that_returns_with_an_old_snapshot_is_readmitted() {
+    run_seeds(135_167, 1, with_counters);
+}
+
+#[test]
+fn a_node_that_rejoins_without_data_waits_for_no_former_source() {
+    run_seeds(901, 1, with_graceful_stops);
+}
+
+#[test]
 fn a_late_join_request_does_not_add_a_stopped_node() {
     run_seeds(23442, 1, with_counters);
 }

@@ -9,7 +9,7 @@
 //! 3. It reports the sync, and repeats the report until each core has released it.
 //!
 //! A new view starts the steps again. No sync is possible while a node of the ring is dead. A core
-//! then releases this node only if it has enough other sources, or has copied everything from here.
+//! then releases this node only when it has finished copying the ranges that this node held.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -62,6 +62,8 @@ impl Coordinator {
                 self.drop_intents(turn);
                 turn.store.clear();
                 self.vouched = Vouched::default();
+                let Duties { transfers, mut shared, .. } = self.duties();
+                transfers.abandon(&mut shared, turn);
             }
             GovernorNotice::Vouched(provenance) => self.vouched.provenance = Some(provenance),
             GovernorNotice::Flushed(flushed) => self.flush(&flushed, turn),

@@ -31,6 +31,21 @@ impl RangeTransfers {
         }
     }
 
+    /// Drops the unfinished transfers of a node that has discarded its data outside the ring. Their
+    /// sources may have exited, and the node copies all of its ranges when it rejoins.
+    pub(in crate::coordinator) fn abandon<S: ReplicaStore, O: Effects>(
+        &mut self,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if let Some(placement) = &mut shared.topology.placement
+            && !shared.topology.is_member
+        {
+            placement.transfers.clear();
+            self.finish(shared, turn);
+        }
+    }
+
     /// Stops waiting for a forgotten node.
     pub(in crate::coordinator) fn on_forgotten<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -90,8 +105,10 @@ impl RangeTransfers {
                 });
                 has_restarted = true;
             }
+            // Without a sync the other sources do not suffice: one of them may yet stop or crash.
+            let is_spare = |it| transfer.is_optional(source) && transfer.can_finish(&it, remains);
             is_released &= (transfer.incomplete_ranges(me, boot, replication))
-                .all(|it| !it.nodes.contains(&source) || transfer.can_finish(&it, remains));
+                .all(|it| !it.nodes.contains(&source) || is_spare(it));
         }
         if has_restarted {
             self.on_liveness(shared, turn);
