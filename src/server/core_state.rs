@@ -265,10 +265,7 @@ impl CoreState {
         }
         loans::assert_free(buffer.as_ptr(), buffer.capacity(), "a buffer is used again");
         for part in pinned.into_parts() {
-            self.engine.shard.unpin(part.item);
-            if cfg!(debug_assertions) && !self.engine.shard.is_pinned(part.item) {
-                part.assert_free();
-            }
+            part.release(&mut self.engine.shard);
         }
         if buffer.capacity() > 0 && self.spare_outputs.len() < OUTPUT_BUFFERS_KEPT {
             buffer.clear();

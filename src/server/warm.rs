@@ -18,12 +18,14 @@ use std::vec::IntoIter;
 use super::clock::Clock;
 use ringlane_cluster::provenance::Provenance;
 use ringlane_config::{Config, WarmConfig};
-use ringlane_shard::{DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, memory_layout};
+use ringlane_shard::{
+    DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, Region, memory_layout,
+};
 use ringlane_snapshot::{
     MEMORY_HEADER_BYTES_MAX, MemoryCircumstances, MemoryHeader, MemoryRefusal, MemoryTerms,
     MemoryUse, RunMark,
 };
-use ringlane_sys::mapping;
+use ringlane_sys::mapping::{self, MappedFile, MemoryFile};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::time::Instant as WallTime;
 use ringlane_types::wire::Reader;
@@ -60,9 +62,9 @@ pub(super) struct Beginning {
 
 /// A file of memory that is mapped.
 struct Mapped {
-    file: File,
+    file: MappedFile,
     header: MemoryHeader,
-    header_room: &'static mut [u8],
+    header_room: Region,
     cores: Vec<LastingMemory>,
 }
 
@@ -78,7 +80,9 @@ pub(super) fn begin(
     let mark = RunMark { lineage: ringlane_sys::random::random_seed(), run: 0 };
     let Some(warm) = &config.warm else {
         // It would be stale by the time that anybody wants it.
-        mapping::passed_descriptor(holder::DESCRIPTOR_NAME).iter().for_each(mapping::empty);
+        mapping::passed_descriptor(holder::DESCRIPTOR_NAME)
+            .into_iter()
+            .for_each(MemoryFile::discard);
         marks::write(config, mark, false);
         let hash_secret = secret_of(&secret);
         return Ok(Beginning { hash_seed, hash_secret, memory: None, cores: IntoIter::default() });
@@ -235,7 +239,7 @@ fn failure(holder: &Holder, error: &io::Error) -> String {
 /// # Errors
 /// A sentence that says why the node does not start.
 fn adopt(
-    file: mapping::MemoryFile,
+    file: MemoryFile,
     config: &Config,
     warm: &WarmConfig,
     holder: &Holder,
@@ -245,7 +249,7 @@ fn adopt(
         return Ok(None);
     }
     let (file, bytes) = file.map().map_err(|error| failure(holder, &error))?;
-    let divided = MemoryHeader::decode(bytes, MEMORY_FORMAT).and_then(|header| {
+    let divided = MemoryHeader::decode(&bytes, MEMORY_FORMAT).and_then(|header| {
         Ok((mapping::divide(bytes, &header.terms).ok_or(MemoryRefusal::Damaged)?, header))
     });
     let is_on_disk = unusable::is_on_disk(config, divided.as_ref().ok().map(|it| it.1.mark));
@@ -263,7 +267,7 @@ fn adopt(
         Err(refusal) => (file, refusal),
     };
     let remedy = unusable::remedy(config, &refusal).filter(|_| !is_on_disk);
-    unusable::give_up(config, holder, &file, &refusal.to_string(), remedy).map(|()| None)
+    unusable::give_up(config, holder, file, &refusal.to_string(), remedy).map(|()| None)
 }
 
 fn judge(
@@ -301,7 +305,7 @@ fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
 
 /// Creates an empty memory in the place of the old one.
 fn replace(holder: &Holder, header: MemoryHeader) -> Result<Mapped, String> {
-    let new = create(holder, header).and_then(|new| holder.publish(&new.file).map(|()| new));
+    let new = create(holder, header).and_then(|new| holder.publish(new.file.file()).map(|()| new));
     new.map_err(|error| failure(holder, &error))
 }
 
@@ -319,7 +323,7 @@ fn reinsert(
     let failed = |error| failure(holder, &error);
     let is_trial = unusable::may_not_fit(config, &old.header.terms, &fresh.terms);
     let twice = match is_trial {
-        true => old.file.metadata().map_err(failed)?.blocks() * 512,
+        true => old.file.file().metadata().map_err(failed)?.blocks() * 512,
         false => old.cores.iter().map(LastingMemory::chained_bytes).max().unwrap_or(0),
     };
     let needed = needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
@@ -329,14 +333,15 @@ fn reinsert(
         let problem = "has a different layout, and there is no room to convert its items";
         let remedy = (!unusable::is_on_disk(config, Some(old.header.mark)))
             .then_some("restore the previous settings, enlarge the file system");
-        unusable::give_up(config, holder, &old.file, problem, remedy)?;
+        drop((old.header_room, old.cores));
+        unusable::give_up(config, holder, old.file, problem, remedy)?;
         return Ok((replace(holder, fresh)?, Vec::new(), None));
     };
     let now = Clock::start().now().max(old.seen());
     let (consumed, trial) = if is_trial {
-        (None, Some(Trial { old: old.file, new: new.file.try_clone().map_err(failed)? }))
+        (None, Some(Trial { old: Mutex::new(Some(old.file)), new: new.file.clone() }))
     } else {
-        holder.publish(&new.file).map_err(failed)?;
+        holder.publish(new.file.file()).map_err(failed)?;
         (Some(old.file), None)
     };
     let reinsertion = Reinsertion {

@@ -147,7 +147,7 @@ impl Engine {
                     commands.call_and_encode(reply, response, now, out);
                 };
                 self.perform_here::<IS_CLUSTERED>(request, now, is_finished, answer);
-                self.pin_written(out);
+                out.pin_values(&mut self.shard);
                 continue;
             }
             self.perform_in_order(asked, (is_here, point), pipeline, now, out, outbox);

@@ -120,7 +120,7 @@ impl Engine {
             }
         });
         self.commands.end(failure);
-        self.pin_written(out);
+        out.pin_values(&mut self.shard);
     }
 
     /// Issues deferred requests as far as there is room for their answers: those of other cores and
@@ -300,7 +300,7 @@ impl Engine {
             };
         });
         self.commands.end(failure);
-        self.pin_written(out);
+        out.pin_values(&mut self.shard);
     }
 }
 

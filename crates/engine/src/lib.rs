@@ -447,14 +447,6 @@ impl Engine {
         self.shard.prefetch_items(hashes);
     }
 
-    /// Pins the items whose values were written by reference.
-    #[inline]
-    fn pin_written(&mut self, out: &mut impl BoundedOutput) {
-        while let Some(item) = out.next_unpinned() {
-            self.shard.pin(item);
-        }
-    }
-
     /// Writes an answer that needs no shard after all that are still due.
     pub fn answer<O: Output>(
         &self,

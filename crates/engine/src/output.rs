@@ -1,7 +1,7 @@
 //! Where a connection's answers go.
 
 use ringlane_protocol::Output;
-use ringlane_types::request::ItemRef;
+use ringlane_shard::Shard;
 
 /// An [`Output`] with a limit.
 pub trait BoundedOutput: Output {
@@ -9,10 +9,8 @@ pub trait BoundedOutput: Output {
     /// answers may exceed the limit.
     fn is_full(&self) -> bool;
 
-    /// Takes an item whose value was written by reference and that must be pinned before the shard
-    /// is used again, until the output has been sent. `None` for outputs that copy.
+    /// Pins the values that were written by reference, before `shard` can change. An output that
+    /// copies has none.
     #[inline]
-    fn next_unpinned(&mut self) -> Option<ItemRef> {
-        None
-    }
+    fn pin_values(&mut self, _shard: &mut Shard) {}
 }

@@ -78,7 +78,7 @@ pub use lasting::{
 pub use loading::LoadOutcome;
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};
-pub use region::Region;
+pub use region::{PinToken, Region, RegionOwner};
 pub use ringlane_collections::Thresholds;
 pub use saving::{CollectionState, RemovalsLost};
 pub use sizes::{SizedItem, Usage, UsageByType};

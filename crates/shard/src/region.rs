@@ -1,30 +1,85 @@
-//! A block of bytes that is either on the heap or lent for the life of the process.
+//! A block of bytes that is either on the heap or a part of a mapped file.
 //!
 //! Both kinds are one pointer and one length, so that an access to an item does not ask which it is.
 
 #![allow(unsafe_code)]
 
-use std::ops::{Deref, DerefMut};
+use std::fmt;
+use std::ops::{Deref, DerefMut, Range};
+use std::panic::RefUnwindSafe;
 use std::ptr::NonNull;
+use std::sync::Arc;
+
+use ringlane_types::request::ItemRef;
+
+/// Keeps the bytes of a region valid until its last reference is dropped.
+pub type RegionOwner = Arc<dyn Send + Sync + RefUnwindSafe>;
 
 /// Memory for a shard.
 pub struct Region {
     bytes: NonNull<[u8]>,
-    is_on_heap: bool,
+    owner: RegionOwner,
 }
 
-// SAFETY: it is a `Box<[u8]>` or a `&'static mut [u8]`, and both can be sent.
+// SAFETY: a region has exclusive access to its bytes, as a `&mut [u8]` does.
 unsafe impl Send for Region {}
+
+/// A leaked box, which is freed on drop.
+struct HeapBlock(NonNull<[u8]>);
+
+// SAFETY: the block gives no access to its bytes, and any thread may free them.
+unsafe impl Send for HeapBlock {}
+// SAFETY: a shared reference to the block can do nothing.
+unsafe impl Sync for HeapBlock {}
+
+impl Drop for HeapBlock {
+    fn drop(&mut self) {
+        // SAFETY: the pointer comes from a leaked box, and every region and token of it is gone.
+        drop(unsafe { Box::from_raw(self.0.as_ptr()) });
+    }
+}
 
 impl From<Vec<u8>> for Region {
     fn from(bytes: Vec<u8>) -> Self {
-        Self { bytes: Box::leak(bytes.into_boxed_slice()).into(), is_on_heap: true }
+        let bytes = Box::leak(bytes.into_boxed_slice()).into();
+        Self { bytes, owner: Arc::new(HeapBlock(bytes)) }
     }
 }
 
 impl From<&'static mut [u8]> for Region {
     fn from(bytes: &'static mut [u8]) -> Self {
-        Self { bytes: bytes.into(), is_on_heap: false }
+        Self { bytes: bytes.into(), owner: Arc::new(()) }
+    }
+}
+
+impl Region {
+    /// A region of `bytes`.
+    ///
+    /// # Safety
+    /// The bytes stay valid while `owner` lives, and only this region accesses them.
+    pub unsafe fn new(bytes: NonNull<[u8]>, owner: RegionOwner) -> Self {
+        Self { bytes, owner }
+    }
+
+    /// Splits off the first `length` bytes. `None` if the region is shorter.
+    pub fn split_front(&mut self, length: usize) -> Option<Self> {
+        let (front, rest) = self.split_at_mut_checked(length)?;
+        let (front, rest) = (front.into(), rest.into());
+        self.bytes = rest;
+        Some(Self { bytes: front, owner: Arc::clone(&self.owner) })
+    }
+
+    /// A token for the bytes at `addresses`. The caller has pinned `item`, which they belong to.
+    pub(crate) fn token(&self, item: ItemRef, addresses: Range<usize>) -> PinToken {
+        let offset = addresses.start.wrapping_sub(self.bytes.addr().get());
+        let bytes = self[offset..][..addresses.len()].into();
+        PinToken { item, bytes, owner: Arc::clone(&self.owner) }
+    }
+
+    /// Whether `token` comes from this region.
+    pub(crate) fn has_issued(&self, token: &PinToken) -> bool {
+        self.as_ptr_range().contains(&token.bytes.as_ptr().cast_const().cast())
+            && Arc::ptr_eq(&self.owner, &token.owner)
     }
 }
 
@@ -33,7 +88,7 @@ impl Deref for Region {
 
     #[inline(always)]
     fn deref(&self) -> &[u8] {
-        // SAFETY: the pointer comes from an exclusive reference that lasts at least as long as `self`.
+        // SAFETY: `owner` keeps the bytes valid, and only this region writes to them.
         unsafe { self.bytes.as_ref() }
     }
 }
@@ -46,11 +101,50 @@ impl DerefMut for Region {
     }
 }
 
-impl Drop for Region {
-    fn drop(&mut self) {
-        if self.is_on_heap {
-            // SAFETY: the pointer comes from a box that was leaked, and nothing borrows it any more.
-            drop(unsafe { Box::from_raw(self.bytes.as_ptr()) });
-        }
+/// Proof that a part of a value stays in place, until [`crate::Shard::release_pin`] takes the token
+/// back. The token also keeps the memory allocated if the shard is dropped.
+pub struct PinToken {
+    pub(crate) item: ItemRef,
+    bytes: NonNull<[u8]>,
+    owner: RegionOwner,
+}
+
+impl PinToken {
+    /// The pinned bytes.
+    pub fn bytes(&self) -> NonNull<[u8]> {
+        self.bytes
+    }
+}
+
+impl fmt::Debug for PinToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PinToken({:?}, {} bytes)", self.item, self.bytes.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_and_tokens_keep_the_memory_of_a_dropped_region() {
+        let mut region = Region::from(b"headbody".to_vec());
+        let owner = Arc::downgrade(&region.owner);
+        let head = region.split_front(4).expect("it is long enough");
+        assert_eq!((&head[..], &region[..]), (&b"head"[..], &b"body"[..]));
+        let start = region.as_ptr().addr();
+        let token = region.token(ItemRef(1), start + 1..start + 3);
+        assert!(region.has_issued(&token) && !head.has_issued(&token));
+        drop((head, region));
+        assert!(owner.upgrade().is_some());
+        drop(token);
+        assert!(owner.upgrade().is_none());
+    }
+
+    #[test]
+    #[should_panic(expected = "out of range")]
+    fn bytes_outside_the_region_get_no_token() {
+        let (region, other) = (Region::from(vec![0; 8]), [0u8; 8]);
+        region.token(ItemRef(1), other.as_ptr().addr()..other.as_ptr().addr() + 8);
     }
 }

@@ -164,6 +164,10 @@ impl Slab {
         &mut self.memory
     }
 
+    pub(super) fn region(&self) -> &Region {
+        &self.memory
+    }
+
     pub(super) fn page_bytes(&self) -> usize {
         1 << self.page_shift
     }

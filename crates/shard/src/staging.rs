@@ -8,9 +8,11 @@
 
 use super::Shard;
 use super::item::{self, EXTENDED, HAS_FLAGS, HAS_TTL, Head, NO_CHAIN, Shape};
+use crate::PinToken;
 use ahash::RandomState;
 use ringlane_types::request::{ItemRef, Span, Staged};
 use std::collections::HashMap;
+use std::ops::Range;
 
 /// Why an item was not staged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub enum StageRefusal {
 #[derive(Clone, Copy, Debug)]
 struct Pin {
     count: u32,
+    /// How many of these pins only a [`PinToken`] can end.
+    tokens: u32,
     /// Deleted meanwhile: freed at the last unpin.
     dead: bool,
     /// Length of its value when it was pinned.
@@ -179,7 +183,27 @@ impl Shard {
         }
         let value_bytes = head.value_bytes(self.slab.memory()) as u32;
         self.pins.value_bytes += u64::from(value_bytes);
-        self.pins.pins.insert(item, Pin { count: 1, dead, value_bytes });
+        self.pins.pins.insert(item, Pin { count: 1, tokens: 0, dead, value_bytes });
+    }
+
+    /// Pins `item` for a send of the part of its value that lies at `addresses`.
+    ///
+    /// # Panics
+    /// If the addresses are outside this shard's memory.
+    pub fn pin_value(&mut self, item: ItemRef, addresses: Range<usize>) -> PinToken {
+        self.pin(item);
+        self.pins.pins.get_mut(&item).expect("it was just pinned").tokens += 1;
+        self.slab.region().token(item, addresses)
+    }
+
+    /// Ends a pin of [`Shard::pin_value`].
+    ///
+    /// # Panics
+    /// If another shard has issued the token.
+    pub fn release_pin(&mut self, token: PinToken) {
+        assert!(self.slab.region().has_issued(&token), "a token returns to its shard");
+        self.pins.pins.get_mut(&token.item).expect("a token has a pin").tokens -= 1;
+        self.unpin(token.item);
     }
 
     /// Ends one [`Shard::pin`] of `item`.
@@ -188,6 +212,7 @@ impl Shard {
     /// If the item is not pinned.
     pub fn unpin(&mut self, item: ItemRef) {
         let pin = self.pins.pins.get_mut(&item).expect("unpin follows pin");
+        assert!(pin.count > pin.tokens, "only its token ends the pin of a send");
         pin.count -= 1;
         if pin.count > 0 {
             return;

@@ -1,24 +1,61 @@
-//! A file of memory, mapped for the life of the process; and the descriptor of one that systemd has passed.
+//! A mapped file of memory, and the descriptor of one that systemd has passed.
 
 #![allow(unsafe_code)]
 
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, RawFd};
+use std::ptr::NonNull;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ringlane_shard::LastingMemory;
+use ringlane_shard::{LastingMemory, Region};
 use ringlane_snapshot::{MEMORY_ALIGNMENT, MemoryTerms};
 
 /// A file of memory that this process has to itself.
 pub struct MemoryFile(pub File);
 
+/// A file that is mapped. Its regions share it, so it cannot shrink under them.
+#[derive(Clone)]
+pub struct MappedFile(Arc<Mapping>);
+
+struct Mapping {
+    file: File,
+    is_discarded: AtomicBool,
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        if *self.is_discarded.get_mut() {
+            let _ = self.file.set_len(0);
+        }
+    }
+}
+
+impl MappedFile {
+    /// The file, for its metadata and its descriptor.
+    pub fn file(&self) -> &File {
+        &self.0.file
+    }
+
+    /// Empties the file as soon as all of its regions and other handles are dropped.
+    pub fn discard(self) {
+        self.0.is_discarded.store(true, Ordering::Relaxed);
+    }
+}
+
 impl MemoryFile {
-    /// Maps all of it, once. Returns the file, for [`empty`], and its bytes.
-    pub fn map(self) -> io::Result<(File, &'static mut [u8])> {
+    /// Empties the file, which gives its memory back to the kernel.
+    pub fn discard(self) {
+        let _ = self.0.set_len(0);
+    }
+
+    /// Maps all of it.
+    pub fn map(self) -> io::Result<(MappedFile, Region)> {
         let bytes = self.0.metadata()?.len() as usize;
         // The kernel uses huge pages only where addresses are aligned like offsets.
         let alignment = MEMORY_ALIGNMENT.max(self.block_bytes()? as usize);
+        let file = MappedFile(Arc::new(Mapping { file: self.0, is_discarded: false.into() }));
         let reserved = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
         let (access, shared) =
             (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_FIXED);
@@ -28,7 +65,8 @@ impl MemoryFile {
         };
         // SAFETY: the first call reserves addresses that nothing uses, and the second replaces a part of them. They are
         // never unmapped, and any bytes are valid. Nobody else writes to the file or shortens it: only this user may
-        // open it, and its directory's lock or systemd lets one process have it at a time.
+        // open it, and its directory's lock or systemd lets one process have it at a time. This
+        // process shortens it only after the region has dropped its reference to the mapping.
         let memory = unsafe {
             let room = checked(libc::mmap(
                 std::ptr::null_mut(),
@@ -39,10 +77,12 @@ impl MemoryFile {
                 0,
             ))?;
             let start = room.add(room.align_offset(alignment)).cast();
-            let start = checked(libc::mmap(start, bytes, access, shared, self.0.as_raw_fd(), 0))?;
-            std::slice::from_raw_parts_mut(start, bytes)
+            let start =
+                checked(libc::mmap(start, bytes, access, shared, file.file().as_raw_fd(), 0))?;
+            let bytes = NonNull::slice_from_raw_parts(NonNull::new_unchecked(start), bytes);
+            Region::new(bytes, file.0.clone())
         };
-        Ok((self.0, memory))
+        Ok((file, memory))
     }
 
     /// What its length has to be a multiple of: on hugetlbfs the size of the pages.
@@ -51,31 +91,22 @@ impl MemoryFile {
     }
 }
 
-/// Gives all memory of a file back to the kernel. Its bytes must not be used afterwards, or the process gets SIGBUS.
-pub fn empty(file: &File) {
-    let _ = file.set_len(0);
-}
-
 /// Divides the bytes of a file into those of its header and the memory of each core. `None` if they are too few.
-pub fn divide(
-    mut bytes: &'static mut [u8],
-    terms: &MemoryTerms,
-) -> Option<(&'static mut [u8], Vec<LastingMemory>)> {
+pub fn divide(mut bytes: Region, terms: &MemoryTerms) -> Option<(Region, Vec<LastingMemory>)> {
     (terms.file_bytes()? <= bytes.len() as u64).then_some(())?;
     let mut take = |length: usize| {
-        let part = bytes.split_off_mut(..length.next_multiple_of(MEMORY_ALIGNMENT))?;
-        Some(&mut part[..length])
+        bytes.split_front(length.next_multiple_of(MEMORY_ALIGNMENT))?.split_front(length)
     };
     let (header, [items, ledger]) = (take(MEMORY_ALIGNMENT)?, terms.region_bytes);
     let core = |_| {
         let ledger = take(ledger as usize)?;
-        LastingMemory::new([take(items as usize)?.into(), ledger.into()])
+        LastingMemory::new([take(items as usize)?, ledger])
     };
     Some((header, (0..terms.cores).map(core).collect::<Option<_>>()?))
 }
 
 /// The descriptor that systemd has passed to this process under `name`. Only the first call finds one.
-pub fn passed_descriptor(name: &str) -> Option<File> {
+pub fn passed_descriptor(name: &str) -> Option<MemoryFile> {
     /// The first one that is passed.
     const FIRST: RawFd = 3;
     static IS_TAKEN: AtomicBool = AtomicBool::new(false);
@@ -86,5 +117,23 @@ pub fn passed_descriptor(name: &str) -> Option<File> {
         return None;
     }
     // SAFETY: by systemd's protocol it is open and meant for this process, in which nothing else knows of it.
-    Some(unsafe { File::from_raw_fd(FIRST + place as RawFd) })
+    Some(MemoryFile(unsafe { File::from_raw_fd(FIRST + place as RawFd) }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_discarded_file_is_emptied_only_after_its_last_region() {
+        let file = rustix::fs::memfd_create("test", rustix::fs::MemfdFlags::CLOEXEC);
+        let file = File::from(file.expect("a file"));
+        file.set_len(8192).expect("room");
+        let (mapped, mut region) = MemoryFile(file.try_clone().unwrap()).map().expect("a mapping");
+        mapped.discard();
+        region[8191] = 1;
+        assert_eq!(file.metadata().unwrap().len(), 8192);
+        drop(region);
+        assert_eq!(file.metadata().unwrap().len(), 0);
+    }
 }

@@ -296,7 +296,7 @@ impl NetRing {
         let entry = entry.user_data(name.encode());
         // SAFETY: everything the entry points to, the buffer's heap block, the boxed header and the
         // heap block of its pieces, stays in `sends`, untouched, until its own completion is
-        // reaped; pinned values stay by the contract of `Pinned::new`. `drop` reaps all completions
+        // reaped; pinned values stay by their tokens. `drop` reaps all completions
         // first.
         unsafe { self.push(&entry) }
     }

@@ -1,13 +1,12 @@
 //! The output of a connection: bytes, and long values that are sent from their items.
 
-#![allow(unsafe_code)]
-
 use std::mem;
 use std::rc::Rc;
 
 use crate::server::connection_memory::ConnectionMemory;
 use ringlane_engine::BoundedOutput;
 use ringlane_protocol::Output;
+use ringlane_shard::Shard;
 use ringlane_sys::net_ring;
 use ringlane_types::request::{ItemRef, Value};
 
@@ -134,10 +133,7 @@ impl Outgoing {
     fn by_reference(&mut self, value: &Value<'_>, item: ItemRef) {
         let at = self.output.buffer.len();
         for part in value.parts() {
-            // SAFETY: the engine pins the item, once per part, right after the answer is encoded
-            // and before the shard can change; the worker unpins it when the send is done or
-            // abandoned, and keeps the shard longer than its net ring.
-            self.output.pinned.push(unsafe { net_ring::Pinned::new(at, item, part) });
+            self.output.pinned.push(net_ring::Pinned::pending(at, item, part));
         }
     }
 }
@@ -152,7 +148,7 @@ impl BoundedOutput for Outgoing {
     }
 
     #[inline]
-    fn next_unpinned(&mut self) -> Option<ItemRef> {
-        self.output.pinned.next_unpinned()
+    fn pin_values(&mut self, shard: &mut Shard) {
+        self.output.pinned.pin(shard);
     }
 }

@@ -1,6 +1,5 @@
 //! A core moves into its part of the memory, and the cores agree on what the node has before any of them serves.
 
-use std::fs::File;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Barrier, Mutex, MutexGuard};
@@ -13,9 +12,9 @@ use crate::server::node::Node;
 use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
-use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome};
+use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome, Region};
 use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
-use ringlane_sys::mapping;
+use ringlane_sys::mapping::MappedFile;
 use ringlane_sys::prefault::{self, Prefaulter};
 use ringlane_types::time::Instant as WallTime;
 
@@ -44,14 +43,14 @@ pub(in crate::server) struct WarmMemory {
 
 /// A conversion whose new memory replaces the old one only if all items fit.
 pub(super) struct Trial {
-    pub(super) old: File,
-    pub(super) new: File,
+    pub(super) old: Mutex<Option<MappedFile>>,
+    pub(super) new: MappedFile,
 }
 
 /// What the cores report, and the header that waits to be written.
 pub(super) struct State {
     pub(super) header: Vec<u8>,
-    pub(super) header_room: &'static mut [u8],
+    pub(super) header_room: Region,
     pub(super) tally: Tally,
 }
 
@@ -129,10 +128,14 @@ impl WarmMemory {
             );
             unusable::set_aside(&node.config, &self.holder, &problem, "raise that limit")?;
         }
-        self.holder.publish(new).map_err(|error| super::failure(&self.holder, &error))?;
+        self.holder.publish(new.file()).map_err(|error| super::failure(&self.holder, &error))?;
         super::marks::write(&node.config, self.mark, false);
         if left_out == 0 {
-            mapping::empty(old);
+            old.lock()
+                .expect("a panic ends the process")
+                .take()
+                .into_iter()
+                .for_each(MappedFile::discard);
         }
         Ok(())
     }

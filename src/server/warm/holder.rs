@@ -62,7 +62,7 @@ impl Holder {
     /// The file that the last process has left.
     pub(super) fn open(&self) -> io::Result<Option<MemoryFile>> {
         let Self::Directory { file, .. } = self else {
-            return Ok(mapping::passed_descriptor(DESCRIPTOR_NAME).map(MemoryFile));
+            return Ok(mapping::passed_descriptor(DESCRIPTOR_NAME));
         };
         match options().open(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -4,7 +4,6 @@
 //! than one. Only long values and large collections are there twice for a while.
 //! If the items may not fit, the old memory stays intact until all of them have.
 
-use std::fs::File;
 use std::io;
 use std::mem;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 
 use ringlane_shard::{LastingMemory, Remains};
 use ringlane_snapshot::SavedRecord;
-use ringlane_sys::mapping;
+use ringlane_sys::mapping::MappedFile;
 use ringlane_sys::prefault;
 use ringlane_types::DatabaseMap;
 use ringlane_types::hash::core_of;
@@ -27,7 +26,7 @@ const BATCHES_WAITING: usize = 8;
 /// An old memory, and where its items go.
 pub(super) struct Reinsertion {
     /// The file, if it is freed while it is read.
-    pub(super) consumed: Option<File>,
+    pub(super) consumed: Option<MappedFile>,
     pub(super) cores: Vec<LastingMemory>,
     pub(super) places: DatabaseMap,
     /// Those of the new process.
@@ -87,7 +86,7 @@ impl Reinsertion {
                 Err(loss) => super::log_loss(core, loss),
             }
         }
-        self.consumed.iter().for_each(mapping::empty);
+        self.consumed.into_iter().for_each(MappedFile::discard);
         cores.iter().zip(batches).for_each(|(core, batch)| _ = core.send(batch));
     }
 }

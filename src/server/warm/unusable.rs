@@ -3,15 +3,13 @@
 //! Memory that is set aside occupies RAM, so the node does that only with `--allow-partial-load`.
 //! Otherwise it refuses to start, unless the items are also on disk or a cache has outlived them.
 
-use std::fs::File;
-
 use super::holder::Holder;
 use super::marks;
 use crate::server::stored_data::{self, OVERRIDE};
 use ringlane_config::Config;
 use ringlane_snapshot::{MemoryRefusal, MemoryTerms, RunMark};
 use ringlane_sys::log_directory::has_log;
-use ringlane_sys::mapping;
+use ringlane_sys::mapping::MappedFile;
 
 /// Whether a snapshot or the log holds the items of the process `mark`. If the memory's header is
 /// unreadable, the last process that used those directories is assumed.
@@ -58,7 +56,7 @@ pub(super) fn may_not_fit(config: &Config, old: &MemoryTerms, new: &MemoryTerms)
 pub(super) fn give_up(
     config: &Config,
     holder: &Holder,
-    file: &File,
+    file: MappedFile,
     problem: &str,
     remedy: Option<&str>,
 ) -> Result<(), String> {
@@ -66,7 +64,7 @@ pub(super) fn give_up(
         return set_aside(config, holder, problem, remedy);
     }
     log::warn!(kind = "memory"; "{} {problem}: skipping the warm restart", holder.name());
-    mapping::empty(file);
+    file.discard();
     Ok(())
 }
 

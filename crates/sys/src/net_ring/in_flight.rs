@@ -36,7 +36,7 @@ fn lend(ring: RawFd, key: Key, output: &SendBuffer) {
     let SendBuffer { buffer, pinned } = output;
     loans::lend(ring, key.tag(), buffer.as_ptr(), buffer.len(), Access::Sole);
     for part in pinned.parts() {
-        loans::lend(ring, key.tag(), part.memory.as_ptr(), part.bytes, Access::Read);
+        loans::lend(ring, key.tag(), part.start(), part.bytes, Access::Read);
     }
 }
 

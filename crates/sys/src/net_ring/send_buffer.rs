@@ -8,6 +8,7 @@ use arrayvec::ArrayVec;
 
 use super::SEND_BYTES_MAX;
 use crate::loans;
+use ringlane_shard::{PinToken, Shard};
 use ringlane_types::request::ItemRef;
 
 /// Bytes to send: a buffer, interleaved with values sent directly from their items.
@@ -33,6 +34,18 @@ struct Parts {
     unpinned_from: usize,
 }
 
+impl Parts {
+    #[cold]
+    fn pin(&mut self, shard: &mut Shard) {
+        let first = std::mem::replace(&mut self.unpinned_from, self.parts.len());
+        for part in self.parts[first..].iter_mut().filter(|it| matches!(it.hold, Hold::Pending)) {
+            let start = part.memory.addr().get();
+            let token = shard.pin_value(part.item, start..start + part.bytes);
+            (part.memory, part.hold) = (token.bytes().cast(), Hold::Token(token));
+        }
+    }
+}
+
 impl PinnedValues {
     /// Whether there are none.
     #[inline]
@@ -53,8 +66,16 @@ impl PinnedValues {
         values.parts.push(part);
     }
 
-    /// The item of the next part that is not pinned yet; it is from now on.
+    /// Pins the parts that [`Pinned::pending`] has made since the last call.
     #[inline]
+    pub fn pin(&mut self, shard: &mut Shard) {
+        if let Some(values) = &mut self.0 {
+            values.pin(shard);
+        }
+    }
+
+    /// The item of the next part that is not pinned yet; it is from now on.
+    #[deprecated = "use `Pinned::pending` and `pin`, which need no unsafe code"]
     pub fn next_unpinned(&mut self) -> Option<ItemRef> {
         let values = self.0.as_mut()?;
         let part = values.parts.get(values.unpinned_from)?;
@@ -80,22 +101,54 @@ pub struct Pinned {
     pub at: usize,
     /// The item, to be unpinned when the send is done.
     pub item: ItemRef,
-    pub(super) memory: NonNull<u8>,
+    memory: NonNull<u8>,
     pub(super) bytes: usize,
+    hold: Hold,
+}
+
+/// What keeps the memory of a part valid.
+#[derive(Debug)]
+enum Hold {
+    /// Nothing yet, so the part cannot be read or sent.
+    Pending,
+    Token(PinToken),
+    /// The caller of [`Pinned::new`].
+    Caller,
 }
 
 impl Pinned {
+    /// `part` of `item`'s value, to be sent before the buffer's byte `at`. A send panics unless
+    /// the part has been pinned in the item's shard.
+    pub fn pending(at: usize, item: ItemRef, part: &[u8]) -> Self {
+        let memory = NonNull::from(part).cast();
+        Self { at, item, memory, bytes: part.len(), hold: Hold::Pending }
+    }
+
     /// `part` of `item`'s value, to be sent before the buffer's byte `at`.
     ///
     /// # Safety
     /// Until the send's completion, or until this is dropped unsent, the item stays pinned in its
     /// shard and the shard stays alive.
     pub unsafe fn new(at: usize, item: ItemRef, part: &[u8]) -> Self {
-        Self { at, item, memory: NonNull::from(part).cast(), bytes: part.len() }
+        Self { hold: Hold::Caller, ..Self::pending(at, item, part) }
     }
-}
 
-impl Pinned {
+    /// The start of its bytes.
+    pub(super) fn start(&self) -> *const u8 {
+        assert!(!matches!(self.hold, Hold::Pending), "a value is pinned before it is sent");
+        self.memory.as_ptr()
+    }
+
+    /// Ends its pin after the send, or instead of one.
+    pub fn release(mut self, shard: &mut Shard) {
+        if let Hold::Token(token) = std::mem::replace(&mut self.hold, Hold::Pending) {
+            shard.release_pin(token);
+        }
+        if cfg!(debug_assertions) && !shard.is_pinned(self.item) {
+            self.assert_free();
+        }
+    }
+
     /// Checks, in builds with debug assertions, that no send holds this memory any longer.
     pub fn assert_free(&self) {
         loans::assert_free(self.memory.as_ptr(), self.bytes, "a pinned value goes");
@@ -142,9 +195,9 @@ impl SendBuffer {
         let mut at = 0;
         for pinned in self.pinned.parts() {
             part.add(&self.buffer[at..pinned.at]);
-            // SAFETY: by the contract of `Pinned::new` the item stays pinned, and so unchanged, as long
-            // as this buffer has it.
-            part.add(unsafe { slice::from_raw_parts(pinned.memory.as_ptr(), pinned.bytes) });
+            // SAFETY: the part's token, or the caller of `Pinned::new`, keeps the bytes allocated and
+            // unchanged as long as this buffer has the part.
+            part.add(unsafe { slice::from_raw_parts(pinned.start(), pinned.bytes) });
             at = pinned.at;
         }
         part.add(&self.buffer[at..]);
@@ -169,7 +222,7 @@ impl SendBuffer {
         let mut at = 0;
         for pinned in self.pinned.parts() {
             add(self.buffer[at..].as_ptr(), pinned.at - at);
-            add(pinned.memory.as_ptr(), pinned.bytes);
+            add(pinned.start(), pinned.bytes);
             at = pinned.at;
         }
         add(self.buffer[at..].as_ptr(), self.buffer.len() - at);
@@ -180,3 +233,16 @@ impl SendBuffer {
 const SLICES_MAX: usize = 16;
 /// Maximum pieces of one send; the rest goes with the next.
 const SEND_PIECES_MAX: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "pinned before it is sent")]
+    fn a_value_without_a_pin_is_never_read() {
+        let mut output = SendBuffer::default();
+        output.pinned.push(Pinned::pending(0, ItemRef(1), String::from("freed").as_bytes()));
+        output.slices(0, 100);
+    }
+}
