@@ -11,7 +11,7 @@ from harness import server
 from nodes import cluster, until
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-FLAGS = ["--scripts", "on", "--pinned-databases", "1"]
+FLAGS = ["--pinned-databases", "1"]
 # Seconds that anything may take: only a failure waits so long.
 PATIENCE = 120
 

@@ -2,7 +2,7 @@
 
 use ringlane_harness::{Client, Server, resp};
 
-const ON: [&str; 4] = ["--scripts", "on", "--cpus", "0,0"];
+const ON: [&str; 2] = ["--cpus", "0,0"];
 
 pub fn start(flags: &[&str]) -> Server {
     Server::start(&[&ON, flags].concat())

@@ -23,7 +23,7 @@ pub struct ScriptConfig {
 impl Default for ScriptConfig {
     fn default() -> Self {
         Self {
-            are_on: false,
+            are_on: true,
             memory_bytes: 64 * MIB,
             instructions_max: 10_000_000_000,
             time_limit: Duration::from_secs(30),

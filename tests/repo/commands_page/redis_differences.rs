@@ -91,7 +91,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         AclLog => "`object` is always the command; no client details.",
         Monitor => "Covers all protocols. Slow readers miss lines.",
         SlowLogGet => "Covers all protocols, includes waiting time, and shows only the first key.",
-        Eval | Script | Functions => "Needs [`--scripts on`](redis.md#scripts).",
+        Eval | Script | Functions => "See [Scripts](redis.md#scripts).",
         EvalSha | EvalRo | EvalShaRo | FCall | FCallRo => "As `EVAL`.",
         ScriptShow => "From Valkey 8.",
         FunctionDump | FunctionRestore => "Ringlane's own format.",

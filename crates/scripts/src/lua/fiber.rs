@@ -1,10 +1,15 @@
-//! A function that runs on a stack of its own, and can be put aside anywhere.
+//! A function that runs on a stack of its own, and can be paused anywhere.
+//!
+//! A paused fiber may travel between threads with its transaction, but it runs only on the thread
+//! that created it. The frames on its stack may therefore hold thread-local state.
 
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
+use std::mem::ManuallyDrop;
 use std::ptr;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, Yielder};
@@ -18,12 +23,12 @@ const STACK_BYTES: usize = 8 << 20;
 thread_local! {
     /// The meter of the fiber that runs on this thread, for those parts of Lua that are given no state.
     static RUNNING: Cell<*const Meter> = const { Cell::new(ptr::null()) };
+    static HOME: Arc<Home> = Arc::default();
 }
 
-/// What `metering.h` has Lua call. Not inlined, since the fiber may go on on another thread.
+/// What `metering.h` has Lua call.
 // SAFETY: nothing else has this name, which only `metering.h` declares, with this signature.
 #[unsafe(no_mangle)]
-#[inline(never)]
 extern "C" fn ringlane_lua_count(steps: usize) {
     // SAFETY: `Fiber::resume` sets it only while that fiber runs, which holds the meter.
     if let Some(meter) = unsafe { RUNNING.get().as_ref() } {
@@ -31,22 +36,47 @@ extern "C" fn ringlane_lua_count(steps: usize) {
     }
 }
 
-/// A fiber, and what it shares with its owner.
-pub(crate) struct Fiber {
+/// The fibers of one thread that other threads have dropped. The thread ends them before it
+/// creates another. After it has exited they are leaked, because a stack cannot unwind through Lua.
+#[derive(Default)]
+struct Home(Mutex<Vec<ManuallyDrop<PausedStack>>>);
+
+/// A coroutine, and what it shares with its owner.
+struct PausedStack {
     coroutine: Coroutine<(), Event, (), DefaultStack>,
     meter: Rc<Meter>,
 }
 
-// SAFETY: `Fiber::new` makes the only two references to the meter, which move together, and `Fiber::meter` only lends
-// it. On the stack lie frames of Lua, which knows no threads, and of `interpreter` and `libraries`, which take no
-// lock. `ringlane_lua_count` is done with its thread-local value before it pauses, and `allocate` pauses before it
-// calls the system's allocator, not within.
-unsafe impl Send for Fiber {}
+// SAFETY: only `Fiber::resume` and `PausedStack::end` run the coroutine, and both are called only
+// on the thread that created it. Other threads use only the meter, while the coroutine is paused.
+// Both references to the meter are in this value, and move together.
+unsafe impl Send for PausedStack {}
+
+impl PausedStack {
+    /// Runs the coroutine to its end, on the thread that created it.
+    fn end(mut self) {
+        self.meter.dismiss();
+        debug_assert_eq!(self.meter.halted(), Some(Halt::Dismissed));
+        while !self.coroutine.done() {
+            self.coroutine.resume(());
+        }
+    }
+}
+
+/// A paused function.
+pub(crate) struct Fiber {
+    /// `None` only while it is dropped.
+    stack: Option<PausedStack>,
+    home: Arc<Home>,
+}
 
 impl Fiber {
     /// One that will run `body`, which must return once it is [dismissed](Halt::Dismissed). `None` if the system has
     /// no room for its stack.
     pub(crate) fn new(meter: Meter, body: fn(&Meter)) -> Option<Self> {
+        let home = HOME.with(Arc::clone);
+        let dropped = std::mem::take(&mut *home.0.lock().expect("a panic ends the process"));
+        dropped.into_iter().map(ManuallyDrop::into_inner).for_each(PausedStack::end);
         let meter = Rc::new(meter);
         let shared = Rc::clone(&meter);
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
@@ -55,33 +85,65 @@ impl Fiber {
             body(&shared);
             shared.exit.0.set(ptr::null());
         });
-        Some(Self { coroutine, meter })
+        Some(Self { stack: Some(PausedStack { coroutine, meter }), home })
     }
 
     pub(crate) fn meter(&self) -> &Meter {
-        &self.meter
+        &self.stack.as_ref().expect("it is not dropped").meter
     }
 
     pub(crate) fn exchange(&self) -> &Exchange {
-        &self.meter.exchange
+        &self.meter().exchange
+    }
+
+    fn is_at_home(&self) -> bool {
+        HOME.try_with(|here| Arc::ptr_eq(here, &self.home)).unwrap_or(false)
     }
 
     /// Runs it until it wants something.
+    ///
+    /// # Panics
+    /// On another thread than the one that created it.
     pub(crate) fn resume(&mut self) -> Event {
-        RUNNING.set(Rc::as_ptr(&self.meter));
-        let event = self.coroutine.resume(()).as_yield();
+        assert!(self.is_at_home(), "a script runs only on the core that began it");
+        let stack = self.stack.as_mut().expect("it is not dropped");
+        RUNNING.set(Rc::as_ptr(&stack.meter));
+        let event = stack.coroutine.resume(()).as_yield();
         RUNNING.set(ptr::null());
         event.expect("it ends only when it is dismissed")
     }
 }
 
 impl Drop for Fiber {
-    /// A stack cannot be unwound through Lua, so it runs to its end.
     fn drop(&mut self) {
-        self.meter.dismiss();
-        debug_assert_eq!(self.meter.halted(), Some(Halt::Dismissed));
-        while !self.coroutine.done() {
-            self.coroutine.resume(());
+        let stack = self.stack.take().expect("it is dropped once");
+        if self.is_at_home() {
+            stack.end();
+        } else {
+            self.home.0.lock().expect("a panic ends the process").push(ManuallyDrop::new(stack));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn fiber() -> Fiber {
+        let meter = Meter::new(1 << 20, || Duration::ZERO, Exchange::new(1));
+        Fiber::new(meter, |_| {}).expect("room for a stack")
+    }
+
+    #[test]
+    fn another_thread_can_neither_resume_nor_end_a_fiber() {
+        let mut travelling = fiber();
+        let meter = Rc::downgrade(&travelling.stack.as_ref().unwrap().meter);
+        let panic = std::thread::spawn(move || travelling.resume()).join().unwrap_err();
+        assert!(panic.downcast_ref::<&str>().is_some_and(|it| it.contains("only on the core")));
+        assert!(meter.upgrade().is_some());
+        drop(fiber());
+        assert!(meter.upgrade().is_none());
     }
 }

@@ -147,7 +147,7 @@ pub(super) static ROWS: &[Setting] = &[
         .line("pinned databases"),
     setting("scripts", Scripts, field!(scripts.are_on, ON_OR_OFF))
         .help("Whether Redis clients may run Lua scripts and functions")
-        .default("off")
+        .default("on")
         .line_with("scripts", |config| Some(config.scripts.describe()))
         .line_means(
             "Whether Redis clients may run Lua, and a script's limits on memory, instructions \

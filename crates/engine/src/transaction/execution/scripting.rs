@@ -1,7 +1,7 @@
 //! Scripts as [programs](ringlane_types::program): each command that one calls becomes requests on single keys.
 //!
 //! Interpreters wait in a pool for each core, so that they stay in its caches. One that is at work belongs to its
-//! program and travels with it. Where a script runs is decided in `scripts`, beside this.
+//! program and travels with it, but runs only on the core of its pool. Where a script runs is decided in `scripts`, beside this.
 
 use std::sync::{Arc, Mutex};
 
@@ -169,5 +169,9 @@ impl Program for ScriptProgram {
 
     fn is_aborted(&self, _: &Response<'_>) -> bool {
         self.lent.is_aborted()
+    }
+
+    fn home(&self) -> Option<u32> {
+        Some(self.lent.core)
     }
 }
