@@ -5,6 +5,19 @@ use crate::{Context, Decoder, Protocols, Step, TakeRequest, login, memcached_bin
 use ringlane_types::key::Database;
 use ringlane_types::request::Request;
 
+/// Inline commands that people type first in lower case, and that memcached lacks.
+const LOWER_CASE_GREETINGS: [&[u8]; 4] = [b"ping", b"info", b"auth", b"hello"];
+
+/// Whether the first bytes of a connection are Redis' protocol: an array, or an inline command.
+/// memcached's commands are lower case. `None` until enough bytes have arrived.
+fn begins_redis(input: &[u8]) -> Option<bool> {
+    if matches!(input.first()?, b'*' | b'A'..=b'Z') {
+        return Some(true);
+    }
+    let greeting = LOWER_CASE_GREETINGS.iter().find(|it| it.iter().zip(input).all(|(a, b)| a == b));
+    greeting.map_or(Some(false), |it| input.get(it.len()).map(u8::is_ascii_whitespace))
+}
+
 impl Decoder {
     /// Itself, if options follow the long value that is arriving.
     pub fn with_options_of_value(&mut self) -> Option<&mut RespDecoder> {
@@ -87,14 +100,18 @@ impl Decoder {
     #[inline(never)]
     fn begin<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
         let Some(&first) = input.first() else { return Some(Step::Incomplete) };
+        let is_chosen = matches!(self, Decoder::Login(decoder) if !decoder.is_undecided());
+        let Some(is_redis) = (if is_chosen { Some(false) } else { begins_redis(input) }) else {
+            return Some(Step::Incomplete);
+        };
         *self = match (&mut *self, first) {
-            (Decoder::Login(decoder), _) if !(decoder.is_undecided() && first == b'*') => {
-                return Some(decoder.next(input, context));
+            (Decoder::Login(_), _) if is_redis => login::resp_decoder(),
+            (Decoder::Login(decoder), _) => return Some(decoder.next(input, context)),
+            (Decoder::Known(user), _) if is_redis => {
+                Decoder::of_user(Protocols::Redis, user.clone())
             }
-            (Decoder::Login(_), _) => login::resp_decoder(),
-            (Decoder::Known(user), b'*') => Decoder::of_user(Protocols::Redis, user.clone()),
+            (_, _) if is_redis => Decoder::Resp(Default::default()),
             (_, memcached_binary::REQUEST_MAGIC) => Decoder::MemcachedBinary(Default::default()),
-            (_, b'*') => Decoder::Resp(Default::default()),
             (_, 0x82..) => Decoder::Compact(Default::default()),
             (_, _) => Decoder::Text(Default::default()),
         };
@@ -133,6 +150,25 @@ impl Decoder {
             // Redis looks at none either.
             Decoder::Resp(_) => true,
             _ => trailer.is_empty(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inline_commands_select_redis_and_memcacheds_do_not() {
+        for input in ["*1\r\n", "PING\r\n", "S", "Set a b\n", "ping\r\n", "auth secret\n"] {
+            assert_eq!(begins_redis(input.as_bytes()), Some(true), "{input}");
+        }
+        for input in ["get a", "incr a 1", "prepend", "add", "config get cluster", "pings", "\r\n"]
+        {
+            assert_eq!(begins_redis(input.as_bytes()), Some(false), "{input}");
+        }
+        for input in ["", "p", "in", "ping"] {
+            assert_eq!(begins_redis(input.as_bytes()), None, "{input}");
         }
     }
 }

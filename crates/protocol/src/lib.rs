@@ -6,7 +6,7 @@
 //! small, can be stored while another core works, and is all an encoder needs besides the
 //! [`Response`].
 //!
-//! The protocol is chosen by a connection's first byte, see [`Decoder`].
+//! The protocol is chosen by a connection's first bytes, see [`Decoder`].
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -388,13 +388,13 @@ pub enum Decoder {
     /// No byte has arrived yet.
     #[default]
     Undecided,
-    /// memcached text and meta: a first byte below 0x80.
+    /// memcached text and meta: any other first byte below 0x80.
     Text(text::TextDecoder),
     /// Classic binary: 0x80.
     MemcachedBinary(memcached_binary::MemcachedBinaryDecoder),
     /// Compact binary: 0x82 and above.
     Compact(compact::CompactDecoder),
-    /// Redis: `*`, which begins no command of memcached.
+    /// Redis: `*`, or an inline command. Neither begins like a command of memcached.
     Resp(resp::RespDecoder),
     /// HTTP, on a port of its own.
     Http(http::HttpDecoder),

@@ -30,7 +30,7 @@ pub(super) static ROWS: &[Setting] = &[
         .help("Permissions of the unix socket, in octal")
         .default("700"),
     setting("redis-port", Network, field!(redis_port, PORT))
-        .help("Additional port for the Redis protocol only, including inline commands")
+        .help("Additional port for the Redis protocol only")
         .line_with("Redis port", |config| {
             let mode = if config.redis_cluster { ", in cluster mode" } else { "" };
             Some(format!("{}{mode}", config.redis_port?))
