@@ -143,6 +143,9 @@ pub trait ReplicaStore {
         0
     }
 
+    /// Sets whether reads of collections count as hits and misses.
+    fn count_reads(&mut self, _is_counted: bool) {}
+
     /// How many changes have been noted for clients that listen.
     fn changes_noted(&self) -> usize {
         0

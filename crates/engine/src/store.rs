@@ -226,6 +226,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.record_count()
     }
 
+    fn count_reads(&mut self, is_counted: bool) {
+        self.shard.count_reads(is_counted);
+    }
+
     fn changes_noted(&self) -> usize {
         self.shard.changes_noted()
     }

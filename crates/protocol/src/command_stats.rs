@@ -73,6 +73,8 @@ pub struct CommandStats {
     errors: [u64; ERROR_CODES.len()],
     /// Some of those that count as `other`, by their own codes.
     other_codes: Vec<(Box<str>, u64)>,
+    /// The reads of this core's collections. A reply does not show whether the key exists.
+    pub collection_reads: Reads,
 }
 
 /// What is counted of one command.
@@ -99,6 +101,7 @@ impl Default for CommandStats {
             rare: Box::new([Rare::default(); CommandId::COUNT]),
             errors: [0; ERROR_CODES.len()],
             other_codes: Vec::new(),
+            collection_reads: Reads::default(),
         }
     }
 }
@@ -350,6 +353,8 @@ impl CommandStats {
             add(&mut sum.sampled_nanos, more.sampled_nanos);
         }
         self.errors.iter_mut().zip(other.errors).for_each(|(sum, more)| add(sum, more));
+        self.collection_reads.keys += other.collection_reads.keys;
+        self.collection_reads.misses += other.collection_reads.misses;
         other.other_codes.iter().for_each(|(code, count)| self.count_code(code, *count));
     }
 

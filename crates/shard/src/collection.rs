@@ -29,6 +29,7 @@ mod checkpoint;
 mod chunks;
 mod copying;
 mod field_expiry;
+mod hits;
 mod long_call;
 mod moving;
 mod reading;
@@ -64,6 +65,8 @@ pub(super) struct Collections {
     removed: Vec<(ItemRef, Box<Collection>)>,
     /// By which elements are hashed.
     seed: u64,
+    /// Reads are steps of a command on several keys, and count as neither hits nor misses.
+    hides_reads: bool,
     /// Commands so far.
     commands: u64,
     /// Bytes of the blocks that a command has read.
@@ -110,6 +113,7 @@ impl Collections {
             packed: None,
             removed: Vec::new(),
             seed,
+            hides_reads: false,
             commands: 0,
             read_bytes: Cell::new(0),
             awaited: HashSet::new(),
@@ -184,6 +188,7 @@ impl Shard {
             has_elements = self.end_timed_call(request, (call, &long), now);
         }
         if let (Some(rest), Some(head)) = (long.progress.rest.take(), &head) {
+            self.count_read(call, true);
             return self.begin_reading(head, rest, now);
         }
         // Clients have heard of an earlier slice.
@@ -209,7 +214,8 @@ impl Shard {
         } else if !long.has_changed && answer.len() > call.allowance.0 as usize {
             answer.len() as u32
         } else {
-            return Response::Data(Data(answer));
+            self.count_read(call, head.is_some());
+            return Response::Data(Data(&self.scratch.answer));
         };
         Response::OverAllowance { value_bytes, request: &[] }
     }

@@ -6,7 +6,7 @@ counters! {
     /// Events of a shard since startup or since `stats reset`. Names and counting rules are
     /// memcached's: `cmd_get` counts keys, not requests.
     pub struct Counters {
-        /// Keys read by get, gets and mg.
+        /// Keys read by get, gets, mg and the reads of collections.
         cmd_get,
         /// Store attempts that were given memory.
         cmd_set,
@@ -18,6 +18,10 @@ counters! {
         get_hits,
         /// Reads that found none.
         get_misses,
+        /// Those hits that read a list, set, hash, sorted set or stream.
+        collection_hits,
+        /// Those misses that asked for one.
+        collection_misses,
         /// Misses that found an expired item.
         get_expired,
         /// Misses that found a flushed item.

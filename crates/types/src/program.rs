@@ -34,6 +34,11 @@ pub trait Program: Debug + Send {
         false
     }
 
+    /// Whether its requests are commands that a client wrote, whose reads count as hits and misses.
+    fn is_script(&self) -> bool {
+        false
+    }
+
     /// Whether it has ended at a limit, given its `reply`. Its transaction is then rolled back.
     fn is_aborted(&self, reply: &Response<'_>) -> bool {
         crate::limit_errors::reports_limit(reply)

@@ -2,6 +2,8 @@
 
 use super::CoreState;
 use ringlane_metrics::stats::{CoreClusterStats, CoreStats, LinkCounters};
+use ringlane_protocol::command_stats::Reads;
+use ringlane_shard::counters::Counters;
 use ringlane_types::key::Database;
 
 /// What a core's statistics say of its links and its net ring, which they cannot reach.
@@ -65,6 +67,9 @@ impl CoreState {
 
     /// Notes the counters from which windows are computed. Call it several times a second.
     pub(in crate::server) fn note_outcomes(&mut self) {
+        let Counters { collection_hits: hits, collection_misses: misses, .. } =
+            *self.engine.shard.counters();
+        self.engine.commands.collection_reads = Reads { keys: hits + misses, misses };
         self.history.note(self.now.as_secs(), &self.engine.commands);
         if let Some(prefixes) = &mut self.engine.finishing.prefixes {
             prefixes.advance(self.now.as_secs());

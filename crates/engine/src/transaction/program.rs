@@ -417,6 +417,7 @@ impl Engine {
         }
         let here = place_of(parts, self.config.core);
         parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
+        self.shard.count_reads(program.is_script());
         self.perform_undoably(&mut parts[here].undo, &request, now, |response| match response {
             Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. } => {}
             response => {
@@ -424,6 +425,7 @@ impl Engine {
                 program.answered(response);
             }
         });
+        self.shard.count_reads(true);
         changes.into_iter().for_each(|count| self.shard.set_change_count(count));
         self.shard.sign_changes(noted, client.number());
         self.shard.tell_changes(noted, told);

@@ -2,7 +2,7 @@
 //!
 //! Hits are not counted, since most requests are hits: they are the keys that were asked for less the others.
 
-use super::{CommandStats, ERROR_CODES, PROTOCOLS, name};
+use super::{CommandStats, ERROR_CODES, PROTOCOLS, REDIS, name};
 
 /// The commands that ask for values, in any protocol.
 const READS: [&str; 8] = ["get", "gets", "gat", "gats", "mg", "mget", "getex", "getdel"];
@@ -53,6 +53,7 @@ impl CommandStats {
     /// The sums so far.
     pub fn outcomes(&self) -> Outcomes {
         let mut sums = Outcomes { errors: self.errors, ..Outcomes::default() };
+        sums.reads[REDIS] = self.collection_reads;
         for protocol in 0..PROTOCOLS.len() {
             for (code, (&calls, rare)) in self.of_protocol(protocol).enumerate() {
                 sums.commands += calls + rare.rejected;

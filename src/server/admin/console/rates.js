@@ -35,7 +35,7 @@ export function rates() {
   }
 
   const nodes = [
-    card("Hit ratio by protocol", "Reads by this node's clients, whichever node stores the key.", reads.node),
+    card("Hit ratio by protocol", "Reads of strings by this node's clients, and of the collections that it stores.", reads.node),
     card("Errors", "By error code (the first word of the reply), and as a share of all calls.", failures.node),
   ];
   return { nodes, refresh };

@@ -167,6 +167,10 @@ impl Program for ScriptProgram {
         self.lent.answered(response);
     }
 
+    fn is_script(&self) -> bool {
+        true
+    }
+
     fn is_aborted(&self, _: &Response<'_>) -> bool {
         self.lent.is_aborted()
     }

@@ -57,7 +57,7 @@ impl Coordinator {
             hash_seed: 0,
             core_count: 1,
         };
-        let mut response = Vec::new();
+        let (mut response, is_script) = (Vec::new(), program.is_script());
         while !work.budget.is_spent(turn) {
             if steps.later.is_some() {
                 if self.continue_request(steps, work, &mut response, turn)? {
@@ -85,7 +85,10 @@ impl Coordinator {
                     let request = Request { key, hash, operation };
                     let noted = turn.store.changes_noted();
                     response.clear();
-                    let is_done = self.begin_request(steps, work, &request, &mut response, turn)?;
+                    turn.store.count_reads(is_script);
+                    let begun = self.begin_request(steps, work, &request, &mut response, turn);
+                    turn.store.count_reads(true);
+                    let is_done = begun?;
                     turn.store.tell_changes(noted, told);
                     if is_done {
                         program.answered(&codec::decode_response(&response).expect("of the store"));

@@ -103,6 +103,10 @@ impl Program for StepProgram {
         self.lent.answered(response);
     }
 
+    fn is_script(&self) -> bool {
+        true
+    }
+
     fn is_aborted(&self, _: &Response<'_>) -> bool {
         self.lent.is_aborted()
     }
