@@ -51,6 +51,7 @@ mod outbound;
 mod owned_path;
 mod pending;
 mod pid_file;
+mod pinning;
 mod poll_policy;
 pub mod preflight;
 mod process_stats;
@@ -318,7 +319,7 @@ fn start_cores(
         };
         let (snapshots, memory) = (snapshots.next(), memories.next());
         let started = started.clone();
-        let handle = executor::builder(&format!("core-{core}"), Placement::Fixed(cpu))
+        let handle = executor::builder(&format!("core-{core}"), Placement::Unbound)
             .spawn(move || async move { run_core(parts, snapshots, memory, started) })
             .map_err(|error| ServerError::Core { cpu, reason: thread_refusal(&error) })?;
         handles.push(handle);
@@ -408,6 +409,8 @@ fn run_core(
     let CoreParts { core, mesh, listeners, hash_seed, hash_secret, scripts, node, prefault_sender } =
         parts;
     let config = &node.config;
+    // First, so that the shard's memory comes from the NUMA node of its CPU.
+    let pin = pinning::apply(config.pinning, config.cpus[core]);
     let mut engine = new_engine(&node, core, hash_seed, Rc::new(hash_secret));
     scripts.into_iter().for_each(|host| engine.allow_scripts(host));
     memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
@@ -448,7 +451,8 @@ fn run_core(
         if engine.service() == Service::Full {
             node.end_loading(&mut engine);
         }
-        let parts = WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter };
+        let parts =
+            WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter, pin };
         let mut engine = Worker::new(parts).run(&mut snapshots);
         snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));
         engine.keep_provenance();

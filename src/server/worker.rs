@@ -18,12 +18,13 @@ use super::cluster::core::CoreCluster;
 use super::connection::{Connection, Life, Receive};
 use super::core_message::CoreMessage;
 use super::core_state::CoreState;
-use super::gathering::{Effort, Gathering};
+use super::gathering::Gathering;
 use super::links::LinkTable;
 use super::listener::Listener;
 use super::mesh::Mesh;
 use super::node::Node;
 use super::outbound::Outbound;
+use super::pinning::AutoPin;
 use super::quota::QuotaShare;
 use super::sending::Sending;
 use super::snapshots::CoreSnapshots;
@@ -34,6 +35,7 @@ use ringlane_metrics::latency::StallCause;
 use ringlane_sys::net_ring::{NetEvent, NetRing, Received, Token};
 use ringlane_sys::prefault::Prefaulter;
 
+mod heartbeat;
 mod idling;
 mod journaling;
 mod lasting;
@@ -84,6 +86,7 @@ pub(super) struct Worker {
     /// A snapshot is being saved or loaded, or an order may have come.
     minds_snapshots: bool,
     prefaulter: Prefaulter,
+    pin: Option<Box<AutoPin>>,
 }
 
 /// The outcome of a turn.
@@ -111,12 +114,14 @@ pub(super) struct WorkerParts {
     pub listeners: Vec<Listener>,
     /// Prefaults its memory.
     pub prefaulter: Prefaulter,
+    /// Its pin, under `--pin auto`.
+    pub pin: Option<Box<AutoPin>>,
 }
 
 impl Worker {
     /// A worker that has not started.
     pub(super) fn new(parts: WorkerParts) -> Self {
-        let WorkerParts { net, mesh, engine, node, listeners, prefaulter } = parts;
+        let WorkerParts { net, mesh, engine, node, listeners, prefaulter, pin } = parts;
         let doorbell = engine.config().core as usize;
         let cluster = CoreCluster::new(doorbell as u16, &node).map(Box::new);
         let gathering =
@@ -138,6 +143,7 @@ impl Worker {
             heartbeat_armed: false,
             minds_snapshots: true,
             prefaulter,
+            pin,
         }
     }
 
@@ -366,54 +372,6 @@ impl Worker {
     }
 
     /// Does what is due a few times a second.
-    fn heartbeat(&mut self) {
-        self.heartbeat_armed = false;
-        self.core.turns.timer.find_timer();
-        self.core.begin_rare_part();
-        self.core.close_idle();
-        self.core.find_ended_waits();
-        self.core.close_strangers();
-        self.core.count_admin_refusals();
-        self.core.note_outcomes();
-        self.core.answer_reloads();
-        self.core.answer_saves();
-        self.follow_memory();
-        self.publish_changes();
-        self.core.close_stalled();
-        let core = &mut self.core;
-        let missed = core.unchecked.missed_ends(&mut core.connections, core.now);
-        missed.cancelled.into_iter().for_each(|token| self.net.cancel_receive(token));
-        for token in missed.gone {
-            core.connections.at(token.index).abort();
-            core.mark_dirty(token.index);
-        }
-        if self.core.memory.has_ebbed(self.core.now) || self.core.engine.pubsub.has_ebbed() {
-            self.core.spare_outputs.truncate(OUTPUT_BUFFERS_KEPT_LONG);
-            self.prefaulter.trim_heap();
-        }
-        self.acceptors.resume(&mut self.net, self.core.now);
-        if self.doorbell == 0 {
-            self.core.node.log_withheld();
-            self.core.follow_system_clock();
-        }
-        let core = &mut self.core;
-        core.edge_stats.stale_completions = self.net.stale_completions();
-        self.prefaulter.trim(core.engine.shard.untouched_mut(), core.now);
-        if let Some(cluster) = &mut self.cluster {
-            cluster.links.take_queue_times(&mut self.core.turns.timer.report.link_queue);
-            cluster.look_at_links(&mut self.core);
-            cluster.report_keys(&self.core, &mut self.mesh);
-            self.core.review_replica_waits(&mut self.mesh);
-            self.core.look_for_news();
-            self.core.release_publishers();
-        }
-        let CoreState { now, poll_policy, engine, .. } = &self.core;
-        let shared_requests = engine.traffic.forwarded + engine.traffic.served;
-        self.gathering.review(Effort { at: *now, busy: poll_policy.busy(), shared_requests });
-        self.mesh.take_queue_times(&mut self.core.turns.timer.report.mesh_queue);
-        self.core.end_part(StallCause::Maintenance);
-    }
-
     fn received(&mut self, token: Token, buffer: Received, ended: bool) {
         let core = &mut self.core;
         let connection = core.connection(token);

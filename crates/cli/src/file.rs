@@ -127,6 +127,7 @@ mod tests {
             tls-ticket-key = "KEY"
             cores = 2
             cpus = [0, 1]
+            pin = "off"
             busy-poll = 0
             gather = 100
             memory = "256MiB"

@@ -11,7 +11,7 @@ use ringlane_config::tls::TlsConfig;
 use ringlane_config::{
     AuthFile, CONNECTION_MEMORY_BYTES, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
     ClusterConfig, Config, JournalConfig, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, MemoryPlace, PORT,
-    Queues, SnapshotConfig, UnixSocket, WarmConfig, describe, descriptors,
+    Pinning, Queues, SnapshotConfig, UnixSocket, WarmConfig, describe, descriptors,
 };
 use ringlane_shard::Eviction;
 use ringlane_sys::host::HostFacts;
@@ -46,6 +46,9 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
         config.memory_bytes = MEMORY_BYTES.min(host.memory_bytes / 4) >> 20 << 20;
     }
     config.cpus = cpus(&inputs, host, &config, &mut notes)?;
+    if !settings.has("pin") {
+        config.pinning = default_pinning(&inputs, host);
+    }
     config.queues.mesh_ring_bytes = Queues::for_cores(config.core_count()).mesh_ring_bytes;
     if !settings.has("connection-memory") {
         let for_cores = CORE_CONNECTION_MEMORY_BYTES * config.core_count() as u64;
@@ -273,6 +276,17 @@ fn cpus(
     Ok(cpus)
 }
 
+/// Listed CPUs are dedicated. A quota without a cpuset means that all containers of the host share
+/// all CPUs, and each would pin its first core to the same one.
+fn default_pinning(inputs: &SettingInputs, host: &HostFacts) -> Pinning {
+    let allowed = host.allowed_cpus.len() as u64;
+    match host.cpu_quota_millis {
+        _ if inputs.cpus.is_some() => Pinning::On,
+        Some(quota) if quota.div_ceil(1000) < allowed => Pinning::Off,
+        _ => Pinning::Auto,
+    }
+}
+
 /// The policy for `--disable-evictions`, unless another one is given.
 fn no_eviction(settings: &Settings, config: &Config) -> Result<Eviction, CliError> {
     if settings.has("eviction") && config.eviction != Eviction::None {
@@ -476,5 +490,14 @@ mod tests {
         assert_eq!(config("-M", &host()).eviction, Eviction::None);
         assert_eq!(config("-M --eviction none", &host()).eviction, Eviction::None);
         assert!(complaint("-M --eviction lru").contains("contradicts"));
+    }
+
+    #[test]
+    fn cores_are_pinned_where_their_cpus_are_dedicated() {
+        let quota = |millis| HostFacts { cpu_quota_millis: Some(millis), ..host() };
+        assert_eq!(config("--cpus 0,1", &quota(2000)).pinning, Pinning::On);
+        assert_eq!(config("", &quota(2000)).pinning, Pinning::Off);
+        assert_eq!(config("", &quota(4000)).pinning, Pinning::Auto);
+        assert_eq!(config("--cpus 0,1 --pin auto", &host()).pinning, Pinning::Auto);
     }
 }

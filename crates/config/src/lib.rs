@@ -26,6 +26,7 @@ mod logging;
 mod memory;
 pub mod node_address;
 pub mod notifications;
+mod pinning;
 #[doc(hidden)]
 pub mod reload;
 mod scripts;
@@ -45,6 +46,7 @@ pub use journal::{Fsync, JournalConfig};
 pub use listener::{ListenerKind, ListenerReach, TransportKind};
 pub use logging::{LogFormat, LogLevel};
 use notifications::Notifications;
+pub use pinning::Pinning;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
 use ringlane_types::key::{Database, Databases};
@@ -120,6 +122,8 @@ pub struct Config {
     pub backlog: u32,
     /// The CPU of each core, in core order. A CPU listed twice runs two cores.
     pub cpus: Vec<usize>,
+    /// Whether the cores are bound to those CPUs.
+    pub pinning: Pinning,
     /// Memory in bytes for items and index, all cores together.
     pub memory_bytes: u64,
     /// To which that can be raised while the node runs; addresses are reserved for it. `None` for no more.
@@ -332,6 +336,7 @@ impl Default for Config {
             unix_socket: None,
             backlog: 1024,
             cpus: vec![0],
+            pinning: Pinning::Auto,
             memory_bytes: MEMORY_BYTES,
             memory_bytes_max: None,
             starved_bytes: None,

@@ -23,7 +23,7 @@ use crate::values::{
     EvictionName, LargeNumber, LogName, MemorySize, Micros, OnOrOff, PositiveNumber, Seconds,
     UnitDuration, by_name, ranges,
 };
-use crate::{Fsync, LogFormat, LogLevel, SnapshotSchedule};
+use crate::{Fsync, LogFormat, LogLevel, Pinning, SnapshotSchedule};
 
 mod parsers;
 
@@ -168,6 +168,11 @@ pub static MEMBERS: Syntax<ListedMember> =
 
 pub static CPUS: Syntax<Vec<usize>> =
     text("LIST", |text, _| parsers::cpus(text), |cpus| ranges(cpus));
+pub static PINNING: Syntax<Pinning> = text(
+    "auto|on|off",
+    |text, _| by_name(&Pinning::NAMES, text, "is not a mode: use one of"),
+    |mode| name_of(&Pinning::NAMES, mode),
+);
 pub static DATABASES: Syntax<Databases> = text(
     "LIST",
     |text, _| parsers::databases(text),

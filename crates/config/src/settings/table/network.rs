@@ -75,6 +75,10 @@ pub(super) static ROWS: &[Setting] = &[
         .help("CPUs to pin the cores to, such as `2-5,8`. A CPU listed twice runs two cores")
         .computed_default("the allowed CPUs, in order")
         .part_of("cores"),
+    setting("pin", Cores, field!(pinning, PINNING))
+        .help("Pin each core to its CPU. `auto` unpins a core while other programs use that CPU")
+        .computed_default("`on` with `--cpus`, `off` under a CPU quota, otherwise `auto`")
+        .line("pinning"),
 ];
 
 fn listeners(config: &Config) -> Option<String> {
