@@ -4,17 +4,8 @@ use std::time::Duration;
 
 /// A time with its unit: 500us, 20ms, 5s.
 pub(crate) fn parse_span(text: &str) -> Result<Duration, String> {
-    let split = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
-    let number: f64 = text[..split].parse().map_err(|_| format!("{text:?} is not a time"))?;
-    let unit = match &text[split..] {
-        "ns" => 1e-9,
-        "us" | "µs" => 1e-6,
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "min" | "m" => 60.0,
-        unit => return Err(format!("{unit:?} is not a unit of time: use ns, us, ms, s or min")),
-    };
-    Duration::try_from_secs_f64(number * unit).map_err(|error| error.to_string())
+    humantime::parse_duration(text)
+        .map_err(|_| format!("{text:?} is not a time: use a unit, as in 500us, 20ms or 1m30s"))
 }
 
 /// Microseconds as a person reads them.
@@ -35,7 +26,7 @@ mod tests {
     fn spans_are_read_with_their_unit() {
         assert_eq!(parse_span("1.5ms").unwrap(), Duration::from_micros(1500));
         assert_eq!(parse_span("2s").unwrap(), Duration::from_secs(2));
-        for text in ["5", "ms", "1h"] {
+        for text in ["5", "ms", "1x"] {
             assert!(parse_span(text).is_err(), "{text}");
         }
     }

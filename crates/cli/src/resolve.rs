@@ -36,8 +36,21 @@ pub struct Resolution {
 
 /// Completes `settings` from the defaults and the host, and checks the result.
 pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliError> {
-    let (inputs, mut notes) = (settings.inputs(), Vec::new());
-    let mut config = as_given(&settings, &inputs);
+    let values = settings.given().filter_map(|(setting, values)| Some((setting, values.first()?)));
+    let warnings =
+        Vec::from_iter(values.filter_map(|(it, value)| it.unit_warning(value, host.memory_bytes)));
+    // A wrong unit may be the cause of an error.
+    complete(&settings, host, warnings.clone())
+        .map_err(|error| CliError([&[error.0][..], &warnings].concat().join("; ")))
+}
+
+fn complete(
+    settings: &Settings,
+    host: &HostFacts,
+    mut notes: Vec<String>,
+) -> Result<Resolution, CliError> {
+    let inputs = settings.inputs();
+    let mut config = as_given(settings, &inputs);
     (config.listen, config.port, config.further_addresses) =
         addresses(&inputs, &config, &mut notes)?;
     let mode = inputs.unix_mode.unwrap_or(0o700);
@@ -56,7 +69,7 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     }
     config.memory_bytes_max = memory_max(&config, host)?;
     if inputs.disable_evictions {
-        config.eviction = no_eviction(&settings, &config)?;
+        config.eviction = no_eviction(settings, &config)?;
     }
     config.auth_file = users(&inputs)?;
     config.tls = tls::complete(&inputs, &config)?;
@@ -64,8 +77,8 @@ pub fn resolve(settings: Settings, host: &HostFacts) -> Result<Resolution, CliEr
     if !settings.has("log") {
         config.log = log_level(inputs.verbose);
     }
-    check_persistence(&settings, &inputs, &config)?;
-    cluster::complete(&settings, &inputs, &mut config)?;
+    check_persistence(settings, &inputs, &config)?;
+    cluster::complete(settings, &inputs, &mut config)?;
     if !settings.has("max-connections") {
         fit_connections(&mut config, host, &mut notes);
     }
@@ -499,5 +512,14 @@ mod tests {
         assert_eq!(config("", &quota(2000)).pinning, Pinning::Off);
         assert_eq!(config("", &quota(4000)).pinning, Pinning::Auto);
         assert_eq!(config("--cpus 0,1 --pin auto", &host()).pinning, Pinning::Auto);
+    }
+
+    #[test]
+    fn a_plain_size_beyond_the_hosts_memory_names_its_unit() {
+        let notes = |line| resolve(settings(line), &host()).expect(line).notes;
+        let warning = "--subscriber-queue 8388608 is 8TiB, because a plain number counts MiB";
+        assert!(notes("--subscriber-queue 8388608")[0].starts_with(warning));
+        assert!(notes("--subscriber-queue 8TiB --tracking-memory 64").is_empty());
+        assert!(complaint("-m 1073741824").contains("write 1073741824B for bytes"));
     }
 }

@@ -6,6 +6,7 @@
 //! alternative: a struct with derives for clap and serde, which took minutes to optimise.
 
 use crate::Config;
+use crate::size::Size;
 
 mod inputs;
 pub(crate) mod redis;
@@ -17,7 +18,7 @@ mod tests;
 mod value;
 
 pub use inputs::{ClientAuthMode, ListenArgument, OnlyPassword, SettingInputs};
-pub use redis::policy_name;
+pub use redis::{bytes as redis_bytes, policy_name};
 pub use value::{HostLookups, SettingValue, ValueForm};
 
 pub(crate) use table::TABLE;
@@ -197,6 +198,18 @@ impl Setting {
     /// The rest of a sentence that begins with the setting and the value.
     pub fn parse(&self, text: &str, host: &HostLookups) -> Result<SettingValue, String> {
         self.storage.syntax.parse(text, host)
+    }
+
+    /// A warning if `value` is a size without a unit that exceeds `host_bytes`. Its author probably
+    /// meant bytes.
+    pub fn unit_warning(&self, value: &SettingValue, host_bytes: u64) -> Option<String> {
+        let is_size = self.value_name == syntax::SIZE.value_name;
+        let bytes = value.plain_number().filter(|&bytes| is_size && bytes > host_bytes)?;
+        let (name, number, size) = (self.name, bytes >> 20, Size(bytes));
+        Some(format!(
+            "--{name} {number} is {size}, because a plain number counts MiB: write {number}B for \
+             bytes"
+        ))
     }
 
     /// Stores parsed values in `config`, unless the setting is an input or its section is absent.

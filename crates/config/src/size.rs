@@ -1,4 +1,4 @@
-//! Sizes as people write them: `64MiB`, `1GiB`, `512k`, or a plain number in the setting's own unit
+//! Sizes as people write them: `64MiB`, `512Mi`, `1.5g`, or a plain number in the setting's own unit
 //! (memcached's `-m` counts MiB, its `-I` bytes).
 //!
 //! Every suffix is a power of 1024, including `kB` and `MB`, as memory sizes are and memcached
@@ -15,18 +15,23 @@ impl Size {
     /// `None` if it is not a size or exceeds 64 bits.
     pub fn parse(text: &str, plain_unit: u64) -> Option<Size> {
         let text = text.trim();
-        let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+        let digits = text.bytes().take_while(|it| it.is_ascii_digit() || *it == b'.').count();
         let (number, suffix) = text.split_at(digits);
         let unit = match suffix.trim_start().to_ascii_lowercase().as_str() {
             "" => plain_unit,
             "b" => 1,
-            "k" | "kb" | "kib" => 1 << 10,
-            "m" | "mb" | "mib" => 1 << 20,
-            "g" | "gb" | "gib" => 1 << 30,
-            "t" | "tb" | "tib" => 1 << 40,
+            "k" | "kb" | "ki" | "kib" => 1 << 10,
+            "m" | "mb" | "mi" | "mib" => 1 << 20,
+            "g" | "gb" | "gi" | "gib" => 1 << 30,
+            "t" | "tb" | "ti" | "tib" => 1 << 40,
             _ => return None,
         };
-        number.parse::<u64>().ok()?.checked_mul(unit).map(Size)
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+        let scale = 10u128.checked_pow(fraction.len() as u32)?;
+        let part = u128::from(fraction.parse::<u64>().ok()?) * u128::from(unit) / scale;
+        // A part of a byte is a mistake, such as a point between thousands.
+        let part = u64::try_from(part).ok().filter(|_| unit > 1 || whole == number)?;
+        whole.parse::<u64>().ok()?.checked_mul(unit)?.checked_add(part).map(Size)
     }
 }
 
@@ -49,7 +54,8 @@ mod tests {
 
     #[test]
     fn every_suffix_is_a_power_of_1024_in_any_case() {
-        for text in ["64MiB", "64mb", "64 M", "65536k", "65536KiB", "67108864B"] {
+        for text in ["64MiB", "64mb", "64 M", "64Mi", "0.0625g", "65536k", "65536KiB", "67108864B"]
+        {
             assert_eq!(Size::parse(text, 1), Some(Size(64 << 20)), "{text}");
         }
         assert_eq!(Size::parse("2TiB", 1), Some(Size(2 << 40)));
@@ -63,8 +69,19 @@ mod tests {
 
     #[test]
     fn what_is_no_size_is_refused() {
-        for text in ["", "MiB", "-1", "1.5g", "12 34", "1x", "0x10", "99999999999999999999", "1e9"]
-        {
+        for text in [
+            "",
+            "MiB",
+            "-1",
+            "1.5",
+            "1.g",
+            "1,5g",
+            "12 34",
+            "1x",
+            "0x10",
+            "99999999999999999999",
+            "1e9",
+        ] {
             assert_eq!(Size::parse(text, 1), None, "{text}");
         }
         assert_eq!(Size::parse("17179869184GiB", 1), None, "must not wrap around");

@@ -60,31 +60,54 @@ impl FromStr for LargeNumber {
     }
 }
 
-/// A positive span in seconds.
+/// Parses `5m`, `1h30m`, `1.5d` or `15min` as a whole number of `unit`s. A plain number counts
+/// `plain`. `None` if the text is no duration, or has a smaller part.
+pub fn duration_in(text: &str, unit: Duration, plain: Duration) -> Option<u64> {
+    let text = text.trim();
+    let span = match text.parse::<u32>() {
+        Ok(number) => plain * number,
+        // The parser would take `5M` for five months.
+        Err(_) if text.contains('M') => return None,
+        Err(_) => humantime::parse_duration(text).ok()?,
+    };
+    let (nanos, unit) = (span.as_nanos(), unit.as_nanos());
+    u64::try_from(nanos / unit).ok().filter(|_| nanos.is_multiple_of(unit))
+}
+
+const MICROSECOND: Duration = Duration::from_micros(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A positive span of whole seconds; a plain number counts seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seconds(pub Duration);
 
 impl FromStr for Seconds {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse::<u32>() {
-            Ok(seconds) if seconds > 0 => Ok(Self(Duration::from_secs(seconds.into()))),
-            _ => Err("is not a duration: use at least 1 second, or omit the flag".into()),
+        match duration_in(text, SECOND, SECOND).and_then(|it| u32::try_from(it).ok()) {
+            Some(seconds @ 1..) => Ok(Self(SECOND * seconds)),
+            _ => Err(
+                "is not a duration of whole seconds: use at least 1 second, such as 30s, 5m or \
+                      1d, or omit the flag"
+                    .into(),
+            ),
         }
     }
 }
 
-/// A span in microseconds.
+/// A span of whole microseconds; a plain number counts microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Micros(pub Duration);
 
 impl FromStr for Micros {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let micros = text.parse::<u32>();
-        micros
-            .map(|micros| Self(Duration::from_micros(micros.into())))
-            .map_err(|_| "is not a duration: use a number of microseconds, or 0 for none".into())
+        let micros = duration_in(text, MICROSECOND, MICROSECOND);
+        let micros = micros.and_then(|micros| u32::try_from(micros).ok());
+        micros.map(|micros| Self(MICROSECOND * micros)).ok_or_else(|| {
+            "is not a duration: use a number of microseconds, a unit as in 1ms, or 0 for none"
+                .into()
+        })
     }
 }
 
@@ -95,23 +118,27 @@ pub struct UnitDuration(pub Duration);
 impl FromStr for UnitDuration {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        let (number, unit) = text.split_at(digits);
-        let millis = match unit {
-            "ms" => 1,
-            "" | "s" => 1000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            _ => 0,
-        };
-        match number.parse::<u32>() {
-            Ok(number) if millis > 0 => Ok(Self(Duration::from_millis(number as u64 * millis))),
-            _ => Err("is not a duration: use one such as 500ms, 3s, 10m or 1h".into()),
+        const MILLIS_MAX: u64 = u32::MAX as u64 * 3_600_000;
+        match duration_in(text, Duration::from_millis(1), SECOND) {
+            Some(millis @ ..=MILLIS_MAX) => Ok(Self(Duration::from_millis(millis))),
+            _ => Err("is not a duration: use one such as 500ms, 3s, 10m, 1h30m or 1d".into()),
         }
     }
 }
 
-/// An eviction policy by name.
+/// Redis' policies, each with ours that stands for it.
+pub(crate) const REDIS_POLICIES: [(&str, Eviction); 8] = [
+    ("volatile-lru", Eviction::VolatileLru),
+    ("volatile-lfu", Eviction::VolatileLfu),
+    ("volatile-random", Eviction::VolatileRandom),
+    ("volatile-ttl", Eviction::Ttl),
+    ("allkeys-lru", Eviction::Lru),
+    ("allkeys-lfu", Eviction::Lfu),
+    ("allkeys-random", Eviction::Random),
+    ("noeviction", Eviction::None),
+];
+
+/// An eviction policy by our name or by Redis'.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EvictionName(pub Eviction);
 
@@ -119,7 +146,8 @@ impl FromStr for EvictionName {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let reason = "is not an eviction policy: use one of";
-        by_name(&Eviction::NAMES, text, reason).map(Self)
+        let in_redis = by_name(&REDIS_POLICIES, text, "");
+        in_redis.or_else(|_| by_name(&Eviction::NAMES, text, reason)).map(Self)
     }
 }
 

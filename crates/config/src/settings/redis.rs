@@ -3,7 +3,7 @@
 use ringlane_shard::Eviction;
 use ringlane_types::call::integer;
 
-use crate::values::by_name;
+use crate::values::{REDIS_POLICIES, by_name};
 use crate::{Config, LogLevel};
 
 /// Assignments that only `CONFIG SET` makes. They stand for no live setting.
@@ -12,17 +12,6 @@ pub const SCHEDULE: &str = "redis: save";
 pub const LONGEST_VALUE: &str = "redis: proto-max-bulk-len";
 pub const ZONE: &str = "redis: availability-zone";
 
-/// Redis' policies, each with ours that stands for it.
-const POLICIES: [(&str, Eviction); 8] = [
-    ("volatile-lru", Eviction::VolatileLru),
-    ("volatile-lfu", Eviction::VolatileLfu),
-    ("volatile-random", Eviction::VolatileRandom),
-    ("volatile-ttl", Eviction::Ttl),
-    ("allkeys-lru", Eviction::Lru),
-    ("allkeys-lfu", Eviction::Lfu),
-    ("allkeys-random", Eviction::Random),
-    ("noeviction", Eviction::None),
-];
 const LOG_LEVELS: [(&str, LogLevel); 5] = [
     ("debug", LogLevel::Trace),
     ("verbose", LogLevel::Debug),
@@ -69,18 +58,22 @@ pub fn integer_between(text: &str, least: i64, most: i64) -> Result<String, Stri
     }
 }
 
+/// A size as Redis reads it: a plain number counts bytes.
+///
+/// # Errors
+/// Redis' message.
 pub fn bytes(text: &str) -> Result<u64, String> {
     memory_size(text.as_bytes()).ok_or_else(|| "argument must be a memory value".into())
 }
 
 /// Our name for one of Redis' eviction policies.
 pub fn policy(text: &str) -> Result<String, String> {
-    by_name(&POLICIES, text, ONE_OF).map(|policy| policy.name().into())
+    by_name(&REDIS_POLICIES, text, ONE_OF).map(|policy| policy.name().into())
 }
 
 /// Redis' name for an eviction policy, or `allkeys-lru` for one that Redis lacks.
 pub fn policy_name(policy: Eviction) -> &'static str {
-    POLICIES.iter().find(|(_, it)| *it == policy).map_or("allkeys-lru", |(name, _)| name)
+    REDIS_POLICIES.iter().find(|(_, it)| *it == policy).map_or("allkeys-lru", |(name, _)| name)
 }
 
 /// Our name for one of Redis' log levels.

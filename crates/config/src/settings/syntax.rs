@@ -81,9 +81,20 @@ pub static UNSIGNED: Syntax<u32> =
 pub static SIGNED: Syntax<i32> =
     text("NUMBER", |text, _| parsers::integer(text, i32::MIN, i32::MAX), i32::to_string)
         .with_form(ValueForm::Integer);
-pub static LARGE_SIGNED: Syntax<i64> =
-    text("NUMBER", |text, _| parsers::integer(text, i64::MIN, i64::MAX), i64::to_string)
-        .with_form(ValueForm::Integer);
+/// A plain number counts microseconds, and may be negative.
+pub static SIGNED_MICROS: Syntax<i64> = text(
+    "MICROS",
+    |text, _| parsers::count_of(Duration::from_micros(1), text, i64::MIN, i64::MAX),
+    i64::to_string,
+);
+/// A plain number counts minutes.
+pub static MINUTES: Syntax<u32> = text(
+    "MINUTES",
+    |text, _| parsers::count_of(Duration::from_secs(60), text, 0, u32::MAX),
+    u32::to_string,
+);
+/// A plain number counts bytes.
+pub static BYTES: Syntax<u32> = text("BYTES", |text, _| parsers::bytes(text), u32::to_string);
 
 /// A plain number counts MiB.
 pub static SIZE: Syntax<u64> = text(
@@ -148,7 +159,8 @@ pub static PASSWORD: Syntax<OnlyPassword> =
 
 pub static PORT: Syntax<u16> = text("PORT", |text, _| parsers::port(text), u16::to_string);
 pub static UNIX_MODE: Syntax<u32> =
-    text("MODE", |text, _| parsers::unix_mode(text), |mode| format!("{mode:o}"));
+    text("MODE", |text, _| parsers::unix_mode(text), |mode| format!("{mode:o}"))
+        .with_form(ValueForm::Octal);
 pub static LISTEN_ADDRESSES: Syntax<ListenArgument> =
     text("ADDR", parsers::listen_address, |address| match address.port {
         Some(port) => SocketAddr::new(address.ip, port).to_string(),

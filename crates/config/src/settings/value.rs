@@ -28,6 +28,8 @@ pub enum ValueForm {
     Path,
     /// A string, an integer or an array of these in the file.
     Text,
+    /// As `Text`, with octal digits. An integer in the file may also have TOML's prefix `0o`.
+    Octal,
     /// As `Text`, but the value of the flag may begin with a hyphen.
     Password,
     /// As `Text`, split at commas. Repeating the flag adds elements.
@@ -58,18 +60,28 @@ impl HostLookups {
 
 /// A parsed value of any setting.
 #[derive(Clone, Debug)]
-pub struct SettingValue(Arc<dyn AnyValue>);
+pub struct SettingValue {
+    value: Arc<dyn AnyValue>,
+    /// It was written as a number without a unit.
+    is_plain: bool,
+}
 
 impl SettingValue {
     /// Wraps a value, whose type must be that of the setting's syntax: see [`ValueForm`].
     pub fn new<T: Any + Debug + PartialEq + Send + Sync>(value: T) -> Self {
-        Self(Arc::new(value))
+        Self { value: Arc::new(value), is_plain: false }
+    }
+
+    /// The value, if it is a `u64` that was written without a unit.
+    pub(super) fn plain_number(&self) -> Option<u64> {
+        let value: &dyn Any = &*self.value;
+        value.downcast_ref().copied().filter(|_| self.is_plain)
     }
 }
 
 impl PartialEq for SettingValue {
     fn eq(&self, other: &Self) -> bool {
-        self.0.equals(&*other.0)
+        self.value.equals(&*other.value)
     }
 }
 
@@ -102,7 +114,7 @@ impl<T: Any + Clone> Syntax<T> {
     /// The elements of a list.
     pub fn all(&self, values: &[SettingValue]) -> Vec<T> {
         let typed = |value: &SettingValue| {
-            let value: &dyn Any = &*value.0;
+            let value: &dyn Any = &*value.value;
             value.downcast_ref::<T>().expect("the row's own syntax parsed the value").clone()
         };
         values.iter().map(typed).collect()
@@ -126,6 +138,7 @@ impl<T: Any + Debug + PartialEq + Send + Sync> AnySyntax for Syntax<T> {
     }
 
     fn parse(&self, text: &str, host: &HostLookups) -> Result<SettingValue, String> {
-        (self.parse)(text, host).map(SettingValue::new)
+        let is_plain = text.trim().bytes().all(|byte| byte.is_ascii_digit());
+        (self.parse)(text, host).map(|value| SettingValue { is_plain, ..SettingValue::new(value) })
     }
 }

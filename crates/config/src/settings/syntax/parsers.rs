@@ -4,6 +4,7 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use ringlane_snapshot::SnapshotCompression;
 use ringlane_types::key::{Database, Databases};
@@ -14,6 +15,7 @@ use crate::cluster::{ListedMember, is_node_id};
 use crate::settings::{HostLookups, ListenArgument, OnlyPassword};
 use crate::size::Size;
 use crate::tls::TlsVersions;
+use crate::values::duration_in;
 use crate::{CORES_MAX, Fsync};
 
 pub fn boolean(text: &str, _: &HostLookups) -> Result<bool, String> {
@@ -24,6 +26,23 @@ pub fn boolean(text: &str, _: &HostLookups) -> Result<bool, String> {
 pub fn integer<T: TryFrom<i64> + Display>(text: &str, least: T, most: T) -> Result<T, String> {
     let number = text.parse::<i64>().ok().and_then(|number| number.try_into().ok());
     number.ok_or_else(|| format!("is out of range: use a whole number from {least} to {most}"))
+}
+
+/// An integer that counts `unit`s, or a duration of whole ones.
+pub fn count_of<T: TryFrom<i64> + Display>(
+    unit: Duration,
+    text: &str,
+    least: T,
+    most: T,
+) -> Result<T, String> {
+    let count = duration_in(text, unit, unit).map(|count| count.to_string());
+    integer(count.as_deref().unwrap_or(text), least, most)
+}
+
+/// A size whose plain number counts bytes, 0 included.
+pub fn bytes(text: &str) -> Result<u32, String> {
+    let bytes = Size::parse(text, 1).map(|size| size.0.to_string());
+    integer(bytes.as_deref().unwrap_or(text), 0, u32::MAX)
 }
 
 pub fn item_size(text: &str) -> Result<u32, String> {
@@ -164,7 +183,7 @@ pub fn fsync(text: &str) -> Result<Fsync, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::values::{MemorySize, UnitDuration};
+    use crate::values::{MemorySize, Micros, Seconds, UnitDuration};
 
     #[test]
     fn a_plain_number_is_mebibytes_of_memory_and_bytes_of_an_item() {
@@ -204,7 +223,13 @@ mod tests {
         let span = |text: &str| text.parse::<UnitDuration>().map(|span| span.0.as_millis());
         assert_eq!((span("500ms"), span("3s"), span("3")), (Ok(500), Ok(3000), Ok(3000)));
         assert_eq!((span("10m"), span("1h"), span("0")), (Ok(600_000), Ok(3_600_000), Ok(0)));
-        for text in ["", "s", "-1s", "1 s", "1d", "99999999999s"] {
+        for text in ["1h30m", "90min", "1.5h", "1h 30m", "90 minutes"] {
+            assert_eq!(span(text), Ok(5_400_000), "{text}");
+        }
+        assert_eq!("1d".parse(), Ok(Seconds(Duration::from_secs(86_400))));
+        assert!("1500ms".parse::<Seconds>().is_err());
+        assert_eq!("1ms".parse(), Ok(Micros(Duration::from_millis(1))));
+        for text in ["", "s", "-1s", "5M", "1x", "100us", "99999999999d"] {
             assert!(span(text).is_err(), "{text}");
         }
     }

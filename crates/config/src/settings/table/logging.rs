@@ -5,7 +5,7 @@ use ringlane_protocol::resp::SLOW_LOG_ENTRIES_MAX;
 use super::prelude::*;
 
 pub(super) static ROWS: &[Setting] = &[
-    setting("slowlog-log-slower-than", Logging, field!(slow_log.threshold_micros, LARGE_SIGNED))
+    setting("slowlog-log-slower-than", Logging, field!(slow_log.threshold_micros, SIGNED_MICROS))
         .value_name("MICROS")
         .help("Commands that take this long enter the slow log; 0 for all, -1 for none")
         .default("10000")

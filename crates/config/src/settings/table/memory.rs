@@ -83,8 +83,8 @@ pub(super) static ROWS: &[Setting] = &[
         .default("512")
         .live()
         .part_of("packed"),
-    setting("hash-max-listpack-value", Collections, field!(thresholds.hash_value, UNSIGNED))
-        .help("Longest field or value of a packed hash, in bytes")
+    setting("hash-max-listpack-value", Collections, field!(thresholds.hash_value, BYTES))
+        .help("Longest field or value of a packed hash")
         .default("1024")
         .live()
         .part_of("packed"),
@@ -98,8 +98,8 @@ pub(super) static ROWS: &[Setting] = &[
         .default("128")
         .live()
         .part_of("packed"),
-    setting("set-max-listpack-value", Collections, field!(thresholds.set_value, UNSIGNED))
-        .help("Longest member of a packed set, in bytes")
+    setting("set-max-listpack-value", Collections, field!(thresholds.set_value, BYTES))
+        .help("Longest member of a packed set")
         .default("1024")
         .live()
         .part_of("packed"),
@@ -108,8 +108,8 @@ pub(super) static ROWS: &[Setting] = &[
         .default("128")
         .live()
         .part_of("packed"),
-    setting("zset-max-listpack-value", Collections, field!(thresholds.zset_value, UNSIGNED))
-        .help("Longest member of a packed sorted set, in bytes")
+    setting("zset-max-listpack-value", Collections, field!(thresholds.zset_value, BYTES))
+        .help("Longest member of a packed sorted set")
         .default("1024")
         .live()
         .part_of("packed"),
@@ -125,8 +125,7 @@ pub(super) static ROWS: &[Setting] = &[
         .line_means(
             "How slowly an item's access counter rises under `lfu`, and how fast it decays",
         ),
-    setting("lfu-decay-time", Memory, field!(lfu.decay_minutes, UNSIGNED))
-        .value_name("MINUTES")
+    setting("lfu-decay-time", Memory, field!(lfu.decay_minutes, MINUTES))
         .help("With `lfu`, the approximate time until an access counter drops by one; 0 for never")
         .default("2")
         .live()
