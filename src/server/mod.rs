@@ -509,12 +509,16 @@ fn announce(node: &Node) {
         .chain(config.unix_socket.iter().map(|unix| unix.path.display().to_string()))
         .collect();
     let cores = config.core_count();
+    let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.on_admin_port);
+    let scheme = if is_encrypted { "https" } else { "http" };
+    let console = config.admin.map(|address| format!("; console at {scheme}://{address}/"));
     log::info!(kind = "ready";
-        "ringlane {} ready on {}: {cores} core{}, {} MiB",
+        "ringlane {} ready on {}: {cores} core{}, {} MiB{}",
         env!("CARGO_PKG_VERSION"),
         addresses.join(", "),
         if cores == 1 { "" } else { "s" },
-        config.memory_bytes >> 20
+        config.memory_bytes >> 20,
+        console.unwrap_or_default()
     );
     match node.tls.as_ref().map(Tls::expiry) {
         Some(at) if at.has_passed() => {

@@ -60,6 +60,13 @@ pub fn run(config: &Config, host: &HostFacts) -> Vec<Problem> {
     problems
 }
 
+/// Raises the limits of open files and locked memory, as far as this process may.
+pub(super) fn raise_limits(config: &Config) {
+    host::raise_file_limit(files_needed(config));
+    let items = if config.lock_memory { config.memory_bytes } else { 0 };
+    host::raise_memlock_limit((MEMLOCK_BYTES_MIN + items).next_multiple_of(1 << 20));
+}
+
 /// Whether io_uring is available with every operation that the net ring uses.
 fn ring(host: &HostFacts) -> Option<Problem> {
     let built = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(8);

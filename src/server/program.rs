@@ -6,8 +6,12 @@ use std::process::ExitCode;
 
 use ringlane_config::describe::describe;
 use ringlane_config::reload::SettingsFile;
+use ringlane_config::values::printable;
 use ringlane_config::{Config, LogFormat, LogLevel};
 use ringlane_sys::host::HostFacts;
+use ringlane_sys::log_directory::JournalDirectory;
+use ringlane_sys::process;
+use ringlane_sys::snapshot_directory::{SnapshotDirectory, rdb_advice};
 use ringlane_tls::Tls;
 
 use super::log_writer::{self, LogWriter};
@@ -52,8 +56,9 @@ fn run(
     signals: Signals,
     log: &LogWriter,
 ) -> Result<(), Box<dyn Error>> {
+    let unchanged = drop_privileges(&config)?;
     fit(&config, &HostFacts::gather())?;
-    notes.iter().for_each(|note| log::warn!(kind = "start"; "{note}"));
+    notes.iter().chain(&unchanged).for_each(|note| log::warn!(kind = "start"; "{note}"));
     Ok(super::run(config, signals, log)?)
 }
 
@@ -64,13 +69,47 @@ fn run(
 pub fn check(config: &Config, notes: &[String], host: &HostFacts) -> Result<(), Box<dyn Error>> {
     print(&format!("ringlane {} would run with\n", env!("CARGO_PKG_VERSION")));
     print(&describe(config));
-    notes.iter().for_each(|note| print(&format!("note: {note}\n")));
+    let unchanged = drop_privileges(config)?;
+    let rdb = config.snapshots.as_ref().and_then(|it| rdb_advice(&it.directory));
+    for note in notes.iter().chain(&unchanged).chain(&rdb) {
+        print(&format!("note: {}\n", printable(note)));
+    }
     if let Some(tls) = &config.tls {
         print(&format!("TLS certificates are valid until {}\n", Tls::load(tls)?.expiry()));
     }
     fit(config, host)?;
+    check_storage(config)?;
     print(&format!("kernel {} provides everything required\n", host.kernel));
     Ok(())
+}
+
+/// Changes to the user of `--user`. Returns a note if only root could do that.
+fn drop_privileges(config: &Config) -> Result<Option<String>, String> {
+    let Some(name) = &config.user else { return Ok(None) };
+    // Only root may raise the hard limits.
+    preflight::raise_limits(config);
+    let name = printable(name);
+    match process::become_user(&name) {
+        Ok(true) => Ok(None),
+        Ok(false) => {
+            Ok(Some(format!("--user {name} has no effect, because only root can change users")))
+        }
+        Err(error) => Err(format!("cannot run as user {name} ({error}): correct or omit --user")),
+    }
+}
+
+/// Finds what would keep a starting node from using its directories, and changes nothing in them.
+fn check_storage(config: &Config) -> Result<(), String> {
+    config.journal.iter().try_for_each(|it| JournalDirectory::probe(&it.directory))?;
+    if let Some(snapshots) = &config.snapshots {
+        let newest = SnapshotDirectory::probe(&snapshots.directory)?;
+        if let Some(newest) =
+            newest.filter(|it| it.has_other_format() && !config.allows_partial_load)
+        {
+            newest.manifest()?;
+        }
+    }
+    super::warm::probe(config)
 }
 
 /// Prints to stdout; a closed pipe, as in `ringlane check | head`, is no error.

@@ -143,6 +143,14 @@ pub(super) fn begin(
     Ok(Beginning { hash_seed, hash_secret, memory: Some(shared), cores })
 }
 
+/// Finds what would keep [`begin`] from using the place of the memory.
+pub(super) fn probe(config: &Config) -> Result<(), String> {
+    let Some(warm) = &config.warm else { return Ok(()) };
+    let holder = Holder::probe(&warm.place)?;
+    let old = holder.open().map_err(|error| failure(&holder, &error))?;
+    check_room(config, &holder, old.as_ref().map(|it| &it.0))
+}
+
 impl Mapped {
     /// Whether all cores are sound, or some and that is enough.
     fn is_of_use(&self, needs_all: bool) -> bool {

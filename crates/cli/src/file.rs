@@ -7,8 +7,8 @@ use ringlane_config::settings::{Setting, ValueForm};
 use ringlane_config::values::printable;
 use toml::de::{DeTable, DeValue};
 
-use super::CliError;
 use super::settings::Settings;
+use super::{CliError, redis};
 
 /// Reads settings from the file at `path`. An unknown key is an error that names it.
 pub fn read(path: &Path) -> Result<Settings, CliError> {
@@ -21,29 +21,61 @@ pub fn read(path: &Path) -> Result<Settings, CliError> {
     parse(&text).map_err(|complaint| CliError(format!("{shown}{complaint}")))
 }
 
-/// Reads settings from the text of a file. An error starts with the line's number and text.
+/// Reads settings from the text of a file. An error starts with the line's number. It quotes only
+/// a value that is known not to be a secret.
 fn parse(text: &str) -> Result<Settings, String> {
-    let at = |offset: usize, reason: &str| {
-        let number = text[..offset].matches('\n').count();
-        let line = printable(text.lines().nth(number).unwrap_or_default().trim());
-        format!(" line {}: `{line}` {reason}", number + 1)
-    };
-    let table = DeTable::parse(text).map_err(|error| match error.span() {
-        Some(span) => at(span.start, &predicate(error.message())),
-        None => format!(": {}", one_line(error.message())),
+    let line = |offset: usize| text[..offset].matches('\n').count() + 1;
+    let foreign = |error: String| foreign_format(text).map_or(error, |what| format!(" {what}"));
+    let table = DeTable::parse(text).map_err(|error| {
+        let place = error.span().map(|span| format!(" line {}", line(span.start)));
+        foreign(format!("{} {}", place.unwrap_or_default(), predicate(error.message())))
     })?;
     let mut settings = Settings::default();
     for (key, value) in table.get_ref() {
-        let Some(setting) = Setting::named(key.get_ref()) else {
-            let key_name = printable(key.get_ref());
-            let fix = "keys are the long flag names that `ringlane --help` lists";
-            return Err(at(key.span().start, &format!("has the unknown key `{key_name}`: {fix}")));
+        let (name, number) = (printable(key.get_ref()), line(key.span().start));
+        let Some(setting) = Setting::named(&name) else {
+            let fix = unknown_key_advice(&name);
+            return Err(foreign(format!(" line {number} has the unknown key `{name}`: {fix}")));
         };
         let outcome = flag_value(setting.form(), value.get_ref());
-        let outcome = outcome.and_then(|text| settings.set(setting, &text));
-        outcome.map_err(|reason| at(value.span().start, &predicate(&reason)))?;
+        outcome.and_then(|text| settings.set(setting, &text)).map_err(|reason| {
+            let is_secret = setting.form() == ValueForm::Password || value.get_ref().is_table();
+            let shown = if is_secret { "..." } else { &text[value.span()] };
+            format!(" line {number}: `{name} = {}` {}", printable(shown), predicate(&reason))
+        })?;
     }
     Ok(settings)
+}
+
+fn unknown_key_advice(key: &str) -> String {
+    match Setting::all().find(|setting| setting.aliases.contains(&key)) {
+        Some(setting) => format!("use `{}`", setting.name),
+        None => redis::advice(key)
+            .unwrap_or("keys are the long flag names that `ringlane --help` lists")
+            .into(),
+    }
+}
+
+/// What to do with a file that is Redis' or memcached's, judged by its first setting.
+fn foreign_format(text: &str) -> Option<&'static str> {
+    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'))?;
+    let (word, rest) = first.split_at(first.find([' ', '\t', '=']).unwrap_or(first.len()));
+    let is_directive = word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        && !rest.is_empty()
+        && !rest.trim_start().starts_with('=');
+    let is_sysconfig = ["PORT", "USER", "MAXCONN", "CACHESIZE", "OPTIONS"].contains(&word);
+    if word.starts_with('-') || word == "logfile" && text.contains("\n-") || is_sysconfig {
+        Some(
+            "looks like memcached's configuration, but --config takes TOML: pass its options as \
+             flags, which keep memcached's names, and leave out -d and logfile",
+        )
+    } else {
+        is_directive.then_some(
+            "looks like a redis.conf, but --config takes TOML: write `key = \"value\"` with the \
+             names of `ringlane --help`; docs/from-redis.md maps Redis' directives to them",
+        )
+    }
 }
 
 /// A TOML value as it would be written after the flag. Array elements are joined with commas.
@@ -56,7 +88,10 @@ fn flag_value(form: ValueForm, value: &DeValue<'_>) -> Result<String, String> {
         (Form::String | Form::Path, DeValue::String(text)) => Ok(text.to_string()),
         (Form::String | Form::Path, _) => mismatch("a string"),
         (_, DeValue::Integer(number)) => i64::from_str_radix(number.as_str(), number.radix())
-            .map(|number| number.to_string())
+            .map(|it| match form {
+                Form::Octal if number.radix() != 10 => format!("{it:o}"),
+                _ => it.to_string(),
+            })
             .map_err(|_| "the integer exceeds 64 bits".into()),
         (Form::Integer | Form::Repeated, _) => mismatch("an integer"),
         (_, DeValue::String(text)) => Ok(text.to_string()),
@@ -125,6 +160,8 @@ mod tests {
             tls-user = "cn"
             tls-protocols = ["1.2", "1.3"]
             tls-ticket-key = "KEY"
+            user = "nobody"
+            allowed-hosts = ["cache.example"]
             cores = 2
             cpus = [0, 1]
             pin = "off"
@@ -282,5 +319,45 @@ mod tests {
         assert!(complaint("zone = 3").contains("found integer, expected a string"));
         assert!(complaint("threads = 3").contains("unknown key `threads`"));
         assert!(complaint("[cluster]\nport = 1").contains("unknown key `cluster`"));
+    }
+
+    #[test]
+    fn a_mode_is_octal_however_it_is_written() {
+        for mode in ["0o660", "660", "\"0660\"", "0x1b0"] {
+            let file = parse(&format!("unix-mode = {mode}")).expect(mode);
+            assert_eq!(file.inputs().unix_mode, Some(0o660), "{mode}");
+        }
+    }
+
+    #[test]
+    fn no_error_quotes_a_password() {
+        for text in [
+            "requirepass = hunter2",
+            "requirepass = \"hunter2",
+            "requirepass hunter2",
+            "requirepas = \"hunter2\"",
+            "requirepass = { a = \"hunter2\" }",
+            "requirepass = \"a\"\nrequirepass = \"hunter2\"",
+            "memory = \"x\" # hunter2",
+            "hunter2",
+        ] {
+            let error = parse(text).expect_err(text);
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_files_and_keys_of_redis_and_memcached_are_recognised() {
+        for (text, advice) in [
+            ("# Redis\n\nbind 127.0.0.1 -::1\nport 6379", "looks like a redis.conf"),
+            ("# memcached\n-d\n-m 64", "looks like memcached's"),
+            ("logfile /var/log/m.log\n-m 64", "looks like memcached's"),
+            ("PORT=\"11211\"", "looks like memcached's"),
+            ("maxmemory-policy = \"noeviction\"", "use `eviction`"),
+            ("appendonly = true", "--log-dir"),
+        ] {
+            let error = parse(text).expect_err(text);
+            assert!(error.contains(advice), "{error}");
+        }
     }
 }

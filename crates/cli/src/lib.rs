@@ -24,9 +24,11 @@ mod inquire;
 mod key_file;
 mod memcached;
 mod operate;
+mod redis;
 mod reread;
 pub mod resolve;
 pub mod settings;
+mod short_help;
 mod snapshots;
 mod transfer;
 
@@ -119,6 +121,8 @@ struct Flags {
     settings: Settings,
     #[command(flatten)]
     memcached: MemcachedFlags,
+    #[command(flatten)]
+    redis: redis::RedisFlags,
 }
 
 /// Reads a whole command line, program name included.
@@ -156,6 +160,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
 type Merged = (Settings, Option<String>, Option<Box<ConfigFile>>);
 
 fn merged(mut flags: Flags) -> Result<Merged, CliError> {
+    flags.settings = flags.redis.apply(flags.settings);
     let note = flags.memcached.apply(&mut flags.settings);
     let Some(path) = flags.config else { return Ok((flags.settings, note, None)) };
     let settings = flags.settings.clone().or(file::read(&path)?);
@@ -182,6 +187,24 @@ fn commands_of(arguments: &[OsString]) -> (String, String) {
     (name, format!("use {} or {last}", others.join(", ")))
 }
 
+/// The sentence about a flag that `command` lacks. clap has found `similar`, which may be empty.
+fn unknown_flag(flag: &str, similar: &str, command: &str) -> String {
+    let of_memcached = REFUSED.iter().find(|(refused, _)| *refused == flag).map(|(_, fix)| *fix);
+    let is_server = matches!(command, "ringlane" | "ringlane serve" | "ringlane check");
+    let of_redis = flag.strip_prefix("--").and_then(redis::advice).filter(|_| is_server);
+    let shown = values::printable(flag);
+    match of_memcached.or(of_redis) {
+        Some(fix) => format!("{flag} is not supported: {fix}"),
+        None if flag[1..].starts_with(|c: char| c.is_ascii_digit()) => {
+            format!("there is no flag {shown}, and values below 0 are not allowed")
+        }
+        None if similar.is_empty() => {
+            format!("there is no flag {shown}: `{command} --help` lists the flags")
+        }
+        None => format!("there is no flag {shown}: did you mean {similar}?"),
+    }
+}
+
 /// Turns clap's report into one sentence, or into the text that was asked for.
 fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliError> {
     let (command, choices) = commands_of(arguments);
@@ -190,32 +213,30 @@ fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliEr
         Some(ContextValue::Strings(texts)) => texts.join(", "),
         _ => String::new(),
     };
+    let has_word = |word: &str| arguments.iter().any(|it| it == word);
     let argument = text(ContextKind::InvalidArg);
     let flag = argument.split([' ', '[', '=']).next().unwrap_or_default();
     let value = text(ContextKind::InvalidValue);
     Err(CliError(match error.kind() {
+        ErrorKind::DisplayHelp if command == "ringlane" && has_word("-h") => {
+            return Ok(Command::Print(short_help::TEXT.into()));
+        }
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             return Ok(Command::Print(error.render().to_string()));
         }
-        ErrorKind::UnknownArgument => match REFUSED.iter().find(|(refused, _)| *refused == flag) {
-            Some((flag, fix)) => format!("{flag} is not supported: {fix}"),
-            None if flag.starts_with('-') => {
-                let similar = text(ContextKind::SuggestedArg);
-                let fix = match similar.as_str() {
-                    "" => format!("`{command} --help` lists the flags"),
-                    similar => format!("did you mean {similar}?"),
-                };
-                let below_zero = flag[1..].starts_with(|c: char| c.is_ascii_digit());
-                match below_zero {
-                    true => format!("there is no flag {flag}, and values below 0 are not allowed"),
-                    false => format!("there is no flag {}: {fix}", values::printable(flag)),
-                }
-            }
-            None => format!(
-                "{} is neither a flag nor a command: `{command} --help` lists both",
-                values::printable(&argument)
-            ),
-        },
+        ErrorKind::UnknownArgument if flag.starts_with('-') => {
+            unknown_flag(flag, &text(ContextKind::SuggestedArg), &command)
+        }
+        // The stray word may be the rest of a password.
+        ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand | ErrorKind::ArgumentConflict
+            if arguments.iter().any(|it| it.as_encoded_bytes().starts_with(b"--requirepass")) =>
+        {
+            "a word is neither a flag nor a command: quote a password that has spaces".into()
+        }
+        ErrorKind::UnknownArgument => format!(
+            "{} is neither a flag nor a command: `{command} --help` lists both",
+            values::printable(&argument)
+        ),
         ErrorKind::InvalidSubcommand => {
             let unknown = values::printable(&text(ContextKind::InvalidSubcommand));
             format!("there is no command {unknown}: {choices}")
@@ -287,7 +308,7 @@ mod tests {
         let long = "--listen 127.0.0.1 --port 11299 --memory 64MiB --max-connections 500 --cores 2 \
                     --max-item-size 2MiB --eviction none -v -v --disable-cas --disable-flush-all \
                     --enable-shutdown --disable-dumping --disable-watch --backlog 512 \
-                    --unix-socket /tmp/r.sock --unix-mode 770";
+                    --unix-socket /tmp/r.sock --unix-mode 770 --user nobody";
         let (short, long) = (parse(line), parse(long));
         let mut short = short.expect("the short flags");
         assert_eq!(short.take("disable-evictions"), [SettingValue::new(true)]);
@@ -366,5 +387,17 @@ mod tests {
             let printed = read(["ringlane", flag].map(OsString::from)).expect(flag);
             assert!(matches!(printed, Command::Print(text) if text.contains(word)), "{flag}");
         }
+    }
+
+    #[test]
+    fn redis_flags_work_or_name_their_counterpart() {
+        let redis = "--maxmemory 268435456 --maxmemory-policy allkeys-lru --bind ::1 --dir /x \
+                     --maxclients 9 --appendfsync always";
+        let own = "-m 256 --eviction lru -l ::1 --snapshot-dir /x -c 9 --fsync always";
+        assert_eq!(parse(redis).expect(redis), parse(own).expect(own));
+        assert!(complaint("--appendonly yes").contains("--log-dir"));
+        assert!(complaint("--daemonize yes").contains("foreground"));
+        assert!(complaint("--maxmemory 0").contains("always has a limit"));
+        assert!(!complaint("--requirepass two words").contains("words"));
     }
 }

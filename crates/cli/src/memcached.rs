@@ -19,9 +19,6 @@ pub struct MemcachedFlags {
     /// Accepted if it is 0: there is no UDP.
     #[arg(short = 'U', long = "udp-port", value_name = "0", hide = true)]
     udp_port: Option<UdpOff>,
-    /// Ignored: start the server as that user instead.
-    #[arg(short = 'u', long = "user", value_name = "NAME", hide = true)]
-    user: Option<String>,
     /// Ignored: a connection's turn serves what one receive buffer holds.
     #[arg(short = 'R', long = "max-reqs-per-event", value_name = "COUNT", hide = true)]
     requests_per_event: Option<PositiveNumber>,

@@ -171,6 +171,8 @@ pub struct Config {
     pub idle_timeout: Option<Duration>,
     /// Users who may log in. `None` lets everybody do everything.
     pub auth_file: Option<AuthFile>,
+    /// The system user that the `ringlane` program becomes if root starts it.
+    pub user: Option<String>,
     /// `None` if no port is encrypted.
     pub tls: Option<TlsConfig>,
     /// Longest busy-poll of a core after its last work before it sleeps; zero sleeps at once. An
@@ -358,6 +360,7 @@ impl Default for Config {
             tracking_memory_bytes: TRACKING_MEMORY_BYTES,
             idle_timeout: None,
             auth_file: None,
+            user: None,
             tls: None,
             busy_poll: Duration::from_micros(50),
             gather: Duration::ZERO,

@@ -7,7 +7,7 @@
 
 pub mod direct_file;
 mod direct_io;
-mod directory_lock;
+pub mod directory_lock;
 pub mod doorbell;
 pub mod host;
 pub mod loans;

@@ -18,10 +18,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::direct_io::{ALIGNMENT, Aligned, is_refusal, set_direct};
-use crate::directory_lock::lock;
+use crate::directory_lock::{lock, probe};
 use crate::snapshot_directory::SnapshotDirectory;
 use ringlane_journal::{JournalDisk, OPENING_BYTES};
 
+const LOCK: &str = "log-lock";
 const PREFIX: &str = "log-";
 const FLUSHED: &str = "log-flushed";
 const READ_BYTES: usize = 64 << 10;
@@ -76,14 +77,7 @@ impl JournalDirectory {
     /// # Errors
     /// A sentence that says why it cannot be used.
     pub fn take(path: &Path) -> Result<Self, String> {
-        let lock = lock(path, "log-lock").map_err(|error| match error {
-            TryLockError::Error(error) => unusable(path, &error),
-            TryLockError::WouldBlock => format!(
-                "another process keeps its write-ahead log in {}: wait until it exits, or give \
-                 this one another --log-dir",
-                path.display()
-            ),
-        })?;
+        let lock = lock(path, LOCK).map_err(|error| lock_refusal(path, error))?;
         let directory =
             Self { path: path.to_owned(), current: None, aligned: None, _lock: Arc::new(lock) };
         // After a sync has failed, the kernel may hold pages that it takes for written.
@@ -91,6 +85,14 @@ impl JournalDirectory {
             forget_cached(&File::open(directory.path_of(last)).map_err(|it| unusable(path, &it))?);
         }
         Ok(directory)
+    }
+
+    /// Fails as [`Self::take`] would, but changes nothing.
+    ///
+    /// # Errors
+    /// A sentence that says why the directory cannot be used.
+    pub fn probe(path: &Path) -> Result<(), String> {
+        probe(path, LOCK).map_err(|error| lock_refusal(path, error))
     }
 
     /// The same directory. A direct write waits for the disk, so it is of no use if a sync follows at once.
@@ -219,6 +221,17 @@ fn writing() -> OpenOptions {
 /// Has the kernel drop the pages of a file that it need not write. Only advice.
 fn forget_cached(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
+fn lock_refusal(path: &Path, error: TryLockError) -> String {
+    match error {
+        TryLockError::Error(error) => unusable(path, &error),
+        TryLockError::WouldBlock => format!(
+            "another process keeps its write-ahead log in {}: wait until it exits, or give this \
+             one another --log-dir",
+            path.display()
+        ),
+    }
 }
 
 fn unusable(path: &Path, error: &io::Error) -> String {

@@ -1,6 +1,9 @@
 //! Facts about this process from the kernel.
 #![allow(unsafe_code)]
 
+use std::ffi::CString;
+use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
@@ -108,4 +111,34 @@ pub fn keep_long_buffers_apart() {
         libc::mallopt(libc::M_MMAP_THRESHOLD, LONG_BUFFER_BYTES);
         libc::mallopt(libc::M_TRIM_THRESHOLD, FREE_BYTES_KEPT);
     }
+}
+
+/// Makes a process of root that of the user `name`, with that user's groups. Returns false if the
+/// process is neither root's nor that user's, and so stays as it is.
+///
+/// # Errors
+/// If there is no such user, or the kernel refuses.
+pub fn become_user(name: &str) -> io::Result<bool> {
+    let name = CString::new(name)?;
+    let (mut entry, mut found) = (MaybeUninit::uninit(), std::ptr::null_mut());
+    let mut strings = vec![0; 64 << 10];
+    // SAFETY: the call writes only to `entry`, `strings` and `found`, which is null or points to the
+    // initialised `entry`.
+    let user = unsafe {
+        let (room, bytes) = (strings.as_mut_ptr(), strings.len());
+        libc::getpwnam_r(name.as_ptr(), entry.as_mut_ptr(), room, bytes, &mut found);
+        found.as_ref().map(|user| (user.pw_uid, user.pw_gid))
+    };
+    let own = rustix::process::geteuid();
+    if !own.is_root() {
+        return Ok(user.is_some_and(|(uid, _)| uid == own.as_raw()));
+    }
+    let (uid, gid) = user.ok_or_else(|| io::Error::other("there is no such user"))?;
+    // SAFETY: `name` is a C string. The C library applies each change to all threads.
+    let has_failed = unsafe {
+        libc::initgroups(name.as_ptr(), gid) != 0
+            || libc::setgid(gid) != 0
+            || libc::setuid(uid) != 0
+    };
+    if has_failed { Err(io::Error::last_os_error()) } else { Ok(true) }
 }

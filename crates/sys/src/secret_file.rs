@@ -65,6 +65,28 @@ pub fn read_public(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, 
     contents(file, &there, bytes_max)
 }
 
+/// The contents of a text file as any editor may have saved it, with LF as the line end and
+/// without byte order marks. Concatenated files have one at the start of a line.
+///
+/// # Errors
+/// If it is UTF-16 or binary.
+pub fn as_text(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
+    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
+        return Err("is encoded as UTF-16: save it as UTF-8".into());
+    }
+    let mut text = Zeroizing::new(Vec::with_capacity(bytes.len() + 1));
+    let lines = bytes.split(|&byte| byte == b'\n').map(|it| it.strip_suffix(b"\r").unwrap_or(it));
+    for line in lines.flat_map(|line| line.split(|&byte| byte == b'\r')) {
+        text.extend_from_slice(line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line));
+        text.push(b'\n');
+    }
+    text.pop();
+    match text.contains(&0) {
+        true => Err("is binary or encoded as UTF-16: give a text file in UTF-8".into()),
+        false => Ok(text),
+    }
+}
+
 fn open(path: &Path) -> Result<(File, Metadata), String> {
     // Opening a pipe would wait for somebody who writes to it.
     let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
@@ -154,5 +176,15 @@ mod tests {
     fn a_secret_of_somebody_elses_is_refused_whatever_its_mode() {
         assert_eq!(exposure(0o600, 1001, 1000), Some(Exposure::Owner(1001)));
         assert_eq!(exposure(0o600, 1001, 0), Some(Exposure::Owner(1001)));
+    }
+
+    #[test]
+    fn text_reads_the_same_from_every_editor() {
+        for saved in ["a\nb\n", "a\r\nb\r\n", "a\rb\r", "\u{feff}a\r\n\u{feff}b\n"] {
+            assert_eq!(&as_text(saved.as_bytes()).expect(saved)[..], b"a\nb\n");
+        }
+        for saved in [&b"\xff\xfea\0"[..], b"a\0:\0b\0"] {
+            assert!(as_text(saved).unwrap_err().contains("UTF-16"));
+        }
     }
 }

@@ -17,11 +17,12 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::direct_file::DirectReader;
-use crate::directory_lock::lock;
+use crate::directory_lock::{lock, probe};
 use ringlane_snapshot::{BatchReader, SavedRecord, SnapshotFault, SnapshotManifest};
 
 /// The name of the file that holds the hash seed.
 pub const SEED: &str = "seed";
+const LOCK: &str = "lock";
 const LIMITS: &str = "limits";
 /// The first word of that file, with the version of its format.
 const LIMITS_FORMAT: &str = "RLLIMITS-1 ";
@@ -69,6 +70,33 @@ pub struct Generation {
 pub fn generations(directory: &Path) -> Result<Vec<Generation>, String> {
     list(directory)
         .map_err(|error| format!("cannot list the snapshots in {}: {error}", directory.display()))
+}
+
+/// What to do with a snapshot of Redis in a directory that has none of ours.
+pub fn rdb_advice(directory: &Path) -> Option<String> {
+    let mut paths = fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
+    let rdb = paths.find(|path| path.extension().is_some_and(|it| it == "rdb"))?;
+    let (rdb, shown) = (rdb.display(), directory.display());
+    list(directory).ok()?.is_empty().then(|| {
+        format!(
+            "{rdb} is a snapshot of Redis, which is not loaded: to convert it, run `ringlane \
+             snapshot import {shown} --rdb {rdb}` while no node uses the directory"
+        )
+    })
+}
+
+fn refusal(path: &Path, error: TryLockError) -> String {
+    let shown = path.display();
+    match error {
+        TryLockError::Error(error) => format!(
+            "cannot keep snapshots in {shown} ({error}): give --snapshot-dir a directory that this \
+             user can write to"
+        ),
+        TryLockError::WouldBlock => format!(
+            "another process keeps its snapshots in {shown}: wait until it exits, or give this one \
+             another --snapshot-dir"
+        ),
+    }
 }
 
 fn list(directory: &Path) -> io::Result<Vec<Generation>> {
@@ -181,25 +209,24 @@ pub struct SnapshotDirectory {
 impl SnapshotDirectory {
     /// Takes a directory, which is created if it is missing, and removes what a crash has left of a snapshot.
     pub fn take(path: &Path) -> Result<Self, String> {
-        let shown = path.display();
-        let unusable = |error: io::Error| {
-            format!(
-                "cannot keep snapshots in {shown} ({error}): give --snapshot-dir a directory that this user can write to"
-            )
-        };
-        let lock = lock(path, "lock").map_err(|error| match error {
-            TryLockError::Error(error) => unusable(error),
-            TryLockError::WouldBlock => format!(
-                "another process keeps its snapshots in {shown}: wait until it exits, or give \
-                 this one another --snapshot-dir"
-            ),
-        })?;
+        let lock = lock(path, LOCK).map_err(|error| refusal(path, error))?;
         let directory = Self { path: path.to_owned(), _lock: lock };
         // Better found out now than at shutdown.
         match directory.begin().and_then(|_| directory.discard()) {
-            Err(error) if !is_out_of_space(&error) => Err(unusable(error)),
+            Err(error) if !is_out_of_space(&error) => {
+                Err(refusal(path, TryLockError::Error(error)))
+            }
             _ => Ok(directory),
         }
+    }
+
+    /// Fails as [`Self::take`] would, but changes nothing. Returns the newest snapshot.
+    ///
+    /// # Errors
+    /// A sentence that says why the directory cannot be used.
+    pub fn probe(path: &Path) -> Result<Option<Generation>, String> {
+        probe(path, LOCK).map_err(|error| refusal(path, error))?;
+        if path.exists() { Ok(generations(path)?.pop()) } else { Ok(None) }
     }
 
     /// The path of the directory.

@@ -38,6 +38,7 @@ pub fn read_users(path: &Path) -> Result<Users, String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(format!("is longer than {FILE_BYTES_MAX} bytes"));
     }
+    let bytes = secret_file::as_text(&bytes)?;
     match path.extension().is_some_and(|extension| extension == "toml") {
         true => parse_toml(&bytes),
         false => Users::parse(&bytes).map_err(|error| error.to_string()),

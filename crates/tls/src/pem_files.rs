@@ -8,6 +8,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use zeroize::Zeroizing;
 
 use ringlane_config::tls::CertificateFiles;
 use ringlane_sys::secret_file;
@@ -22,7 +23,8 @@ const FILE_BYTES_MAX: usize = 16 << 20;
 pub fn certified_key(files: &CertificateFiles) -> Result<CertifiedKey, String> {
     let chain = sections("--tls-cert", &files.chain, "certificate")?;
     let about_key = |why: &str| complaint("--tls-key", &files.key, why);
-    let pem = secret_file::read(&files.key, FILE_BYTES_MAX).map_err(|why| about_key(&why))?;
+    let pem = secret_file::read(&files.key, FILE_BYTES_MAX).and_then(|bytes| tidy(&bytes));
+    let pem = pem.map_err(|why| about_key(&why))?;
     let key = PrivateKeyDer::from_pem_slice(&pem)
         .map_err(|_| about_key("holds no private key: give a PEM file without a passphrase"))?;
     CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| match error {
@@ -64,12 +66,22 @@ pub(super) fn complaint(flag: &str, path: &Path, why: &str) -> String {
     format!("{flag} {} {why}", path.display())
 }
 
+/// The text of a PEM file, without blanks around its lines.
+fn tidy(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!("is longer than {FILE_BYTES_MAX} bytes"));
+    }
+    let text = secret_file::as_text(bytes).map_err(|why| format!("{why}, in PEM format"))?;
+    let lines = Vec::from_iter(text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii));
+    Ok(Zeroizing::new(lines.join(&b'\n')))
+}
+
 /// All sections of one type in a file that anybody may read; at least one.
 fn sections<T: PemObject>(flag: &str, path: &Path, what: &str) -> Result<Vec<T>, String> {
-    let pem = secret_file::read_public(path, FILE_BYTES_MAX);
+    let pem = secret_file::read_public(path, FILE_BYTES_MAX).and_then(|bytes| tidy(&bytes));
     let pem = pem.map_err(|why| complaint(flag, path, &why))?;
     match T::pem_slice_iter(&pem).collect::<Result<Vec<T>, _>>() {
-        Ok(sections) if !sections.is_empty() && pem.len() <= FILE_BYTES_MAX => Ok(sections),
+        Ok(sections) if !sections.is_empty() => Ok(sections),
         _ => Err(complaint(flag, path, &format!("holds no complete {what}: give a PEM file"))),
     }
 }

@@ -201,30 +201,46 @@ impl fmt::Display for UsersError {
 
 impl Users {
     /// The users of a file as memcached's `--auth-file` has it: lines of the form `user:password`. Empty
-    /// lines are ignored. They may do everything.
+    /// lines and lines that begin with `#` are ignored. The users may do everything.
+    ///
+    /// Blanks at the end of a line may be an editor's or the password's, so both forms log in.
     ///
     /// # Errors
     /// The first line that is wrong.
     pub fn parse(file: &[u8]) -> Result<Self, UsersError> {
         let (mut users, everything) = (Self::default(), Arc::new(Rights::all()));
         for (line, number) in file.split(|&byte| byte == b'\n').zip(1..) {
-            let line = line.strip_suffix(b"\r").unwrap_or(line);
-            if line.is_empty() {
+            let line = line.strip_suffix(b"\r").unwrap_or(line).trim_ascii_start();
+            if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
             let colon = memchr::memchr(b':', line).ok_or(UsersError::Malformed(number))?;
             let (user, password) = (&line[..colon], &line[colon + 1..]);
-            if user.is_empty() || password.is_empty() {
+            if user.is_empty() || password.trim_ascii_end().is_empty() {
                 return Err(UsersError::Malformed(number));
             }
             if user.len() > NAME_BYTES_MAX || password.len() > PASSWORD_BYTES_MAX {
                 return Err(UsersError::TooLong(number));
             }
-            let hash = Credentials { user, password }.hash();
-            let new = || Account::new(user, everything.clone(), true);
-            users.accounts.entry(user.into()).or_insert_with(new).fast_hashes.push(hash);
+            users.add_password(Credentials { user, password }, &everything);
+            if password.trim_ascii_end() != password {
+                let password = password.trim_ascii_end();
+                users.add_password(Credentials { user, password }, &everything);
+            }
         }
         if users.accounts.is_empty() { Err(UsersError::Empty) } else { Ok(users) }
+    }
+
+    /// Only the default user, with exactly this password. `None` if it is empty or too long.
+    pub fn with_default(password: &[u8]) -> Option<Self> {
+        let mut users = Self::default();
+        users.add_password(Credentials { user: DEFAULT_USER, password }, &Arc::new(Rights::all()));
+        (1..=PASSWORD_BYTES_MAX).contains(&password.len()).then_some(users)
+    }
+
+    fn add_password(&mut self, login: Credentials<'_>, rights: &Arc<Rights>) {
+        let new = || Account::new(login.user, Arc::clone(rights), true);
+        self.accounts.entry(login.user.into()).or_insert_with(new).fast_hashes.push(login.hash());
     }
 
     /// Adds a user whose passwords are known by slow hashes.

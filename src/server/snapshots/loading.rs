@@ -61,6 +61,9 @@ impl Keeper {
             self.order_all(node, || Order::Forget);
             node.recovered.note_partial();
         }
+        if let Some(advice) = ringlane_sys::snapshot_directory::rdb_advice(&self.config.directory) {
+            log::warn!(kind = "snapshot"; "{advice}");
+        }
         let level = if generations.is_empty() { log::Level::Info } else { log::Level::Warn };
         log::log!(
             level,

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 
 use ringlane_config::MemoryPlace;
+use ringlane_sys::directory_lock::nearest_writable;
 use ringlane_sys::mapping::{self, MemoryFile};
 
 /// The name of the file in its directory, and in systemd's store.
@@ -49,6 +50,18 @@ impl Holder {
         let holder = Self::Directory { _lock: lock(path)?, file: path.join(FILE_NAME) };
         holder.discard_unpublished();
         Ok(holder)
+    }
+
+    /// Fails as [`Self::take`] would, but creates no directory. The holder is only for its room.
+    pub(super) fn probe(place: &MemoryPlace) -> Result<Self, String> {
+        let MemoryPlace::Directory(path) = place else { return Self::take(place) };
+        let existing = nearest_writable(path).map_err(|error| unusable(path, &error))?;
+        let directory = match existing == path {
+            true => lock(path)?,
+            false => File::open(existing).map_err(|error| unusable(path, &error))?,
+        };
+        check_file_system(path, &directory)?;
+        Ok(Self::Directory { _lock: directory, file: path.join(FILE_NAME) })
     }
 
     /// What the log calls the memory.
@@ -124,22 +137,32 @@ fn options() -> OpenOptions {
 }
 
 /// Creates a directory if it is missing, checks it, and locks it.
-fn lock(path: &Path) -> Result<File, String> {
+fn unusable(path: &Path, error: &io::Error) -> String {
+    format!(
+        "cannot keep memory in {} ({error}): give --memory-dir a directory that this user can write to",
+        path.display()
+    )
+}
+
+/// Refuses `path` unless `directory`, which is it or an ancestor, lies in memory.
+fn check_file_system(path: &Path, directory: &File) -> Result<(), String> {
     let shown = path.display();
-    let unusable = |error: io::Error| {
-        format!(
-            "cannot keep memory in {shown} ({error}): give --memory-dir a directory that this user can write to"
-        )
-    };
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unusable)?;
-    let directory = File::open(path).map_err(unusable)?;
-    let kind = rustix::fs::fstatfs(&directory).map_err(|error| unusable(error.into()))?.f_type;
+    let kind =
+        rustix::fs::fstatfs(directory).map_err(|error| unusable(path, &error.into()))?.f_type;
     // A file on a disk would be there after a power cut, with some of its pages old.
     if ![libc::TMPFS_MAGIC as u32, libc::HUGETLBFS_MAGIC as u32].contains(&(kind as u32)) {
         return Err(format!(
             "{shown} is not in memory: give --memory-dir a directory on tmpfs or hugetlbfs, such as /dev/shm/ringlane"
         ));
     }
+    Ok(())
+}
+
+fn lock(path: &Path) -> Result<File, String> {
+    let (shown, unusable) = (path.display(), |error| unusable(path, &error));
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unusable)?;
+    let directory = File::open(path).map_err(unusable)?;
+    check_file_system(path, &directory)?;
     let facts = directory.metadata().map_err(unusable)?;
     if facts.uid() != rustix::process::geteuid().as_raw() || facts.mode() & 0o022 != 0 {
         return Err(format!(

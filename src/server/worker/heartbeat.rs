@@ -3,6 +3,7 @@
 use super::{OUTPUT_BUFFERS_KEPT_LONG, Worker};
 use crate::server::core_state::CoreState;
 use crate::server::gathering::Effort;
+use ringlane_metrics::latency::StallCause;
 
 impl Worker {
     pub(super) fn heartbeat(&mut self) {

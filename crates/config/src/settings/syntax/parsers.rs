@@ -110,8 +110,8 @@ pub fn tls_versions(text: &str) -> Result<TlsVersions, String> {
 }
 
 pub fn password(text: &str) -> OnlyPassword {
-    let users = Users::parse(format!("default:{text}").as_bytes());
-    OnlyPassword(users.ok().filter(|_| !text.contains(['\r', '\n'])))
+    let users = Users::with_default(text.as_bytes());
+    OnlyPassword(users.filter(|_| !text.contains(['\r', '\n'])))
 }
 
 pub fn node_id(text: &str) -> Result<String, String> {

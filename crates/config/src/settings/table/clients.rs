@@ -19,7 +19,7 @@ macro_rules! revokes {
 pub(super) static ROWS: &[Setting] = &[
     setting("max-connections", Connections, field!(connections_max, COUNT))
         .short('c')
-        .aliases(&["conn-limit"])
+        .aliases(&["conn-limit", "maxclients"])
         .help("Maximum concurrent connections. Further clients are refused")
         .computed_default("10000, or what the open file limit allows")
         .live()
@@ -121,6 +121,10 @@ pub(super) static ROWS: &[Setting] = &[
         .part_of("users"),
     setting("allow-anonymous", Authentication, input!(allow_anonymous, SWITCH))
         .help("Allow listening beyond loopback without passwords or client certificates"),
+    setting("user", Authentication, field!(user, NAME))
+        .short('u')
+        .help("When started as root, run as this system user")
+        .line_with("system user", |config| config.user.clone()),
     setting("tls", Tls, field!(tls?.on_all_ports, SWITCH))
         .short('Z')
         .aliases(&["enable-ssl"])

@@ -50,11 +50,12 @@ pub(super) static ROWS: &[Setting] = &[
         )
         .line("max item size"),
     setting("eviction", Memory, field!(eviction, EVICTION))
+        .aliases(&["maxmemory-policy"])
         .help(
             "Eviction policy: `adaptive` (learns which items are read least for their size), \
              `lru`, `lfu`, `s3fifo` (new items are on probation), `fifo`, `random` or `none` \
              (writes fail). `volatile-lru`, `volatile-lfu`, `volatile-random` and `ttl` (earliest \
-             expiry first) evict only keys with a TTL",
+             expiry first) evict only keys with a TTL. Redis' names work too",
         )
         .default("adaptive")
         .live()

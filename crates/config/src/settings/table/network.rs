@@ -6,6 +6,7 @@ use crate::values::ranges;
 pub(super) static ROWS: &[Setting] = &[
     setting("listen", Network, input!(listen, [LISTEN_ADDRESSES]))
         .short('l')
+        .aliases(&["bind"])
         .help(
             "Comma-separated listen addresses, each with an optional port. The additional ports \
              open at the addresses that use the main port",
@@ -21,12 +22,13 @@ pub(super) static ROWS: &[Setting] = &[
         .part_of("listen"),
     setting("unix-socket", Network, input!(unix_socket, FILE))
         .short('s')
+        .aliases(&["unixsocket"])
         .value_name("PATH")
         .help("Unix socket to listen on. Replaces TCP unless an address or port is also given")
         .part_of("listen"),
     setting("unix-mode", Network, input!(unix_mode, UNIX_MODE))
         .short('a')
-        .aliases(&["unix-mask"])
+        .aliases(&["unix-mask", "unixsocketperm"])
         .help("Permissions of the unix socket, in octal")
         .default("700"),
     setting("redis-port", Network, field!(redis_port, PORT))
@@ -56,7 +58,7 @@ pub(super) static ROWS: &[Setting] = &[
         .line_with("admin", |config| Some(config.admin?.to_string())),
     setting("backlog", Network, field!(backlog, COUNT))
         .short('b')
-        .aliases(&["listen-backlog"])
+        .aliases(&["listen-backlog", "tcp-backlog"])
         .help("Length of each listener's accept queue")
         .default("1024"),
     setting("cores", Cores, input!(cores, COUNT))

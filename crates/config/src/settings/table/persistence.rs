@@ -4,6 +4,7 @@ use super::prelude::*;
 
 pub(super) static ROWS: &[Setting] = &[
     setting("snapshot-dir", Snapshots, input!(snapshot_dir, DIRECTORY))
+        .aliases(&["dir"])
         .help("Save snapshots here at shutdown and on request, and load one at startup")
         .line_with("snapshots", |config| Some(config.snapshots.as_ref()?.describe())),
     setting("snapshot-every", Snapshots, field!(snapshots?.schedule, SCHEDULE))
@@ -52,6 +53,7 @@ pub(super) static ROWS: &[Setting] = &[
         )
         .line_with("log of writes", |config| Some(config.journal.as_ref()?.describe())),
     setting("fsync", WriteAheadLog, field!(journal?.fsync, FSYNC))
+        .aliases(&["appendfsync"])
         .help("When to sync the write-ahead log: `always` (before each reply), `everysec` or `no`")
         .default("everysec")
         .redis(
