@@ -32,6 +32,7 @@ use ringlane_config::descriptors::ADMIN_CONNECTIONS_MAX;
 use ringlane_metrics::stats::health::{self, NodeStatus};
 use ringlane_metrics::stats::{self, Snapshot, Topic, prometheus};
 use ringlane_protocol::MemcachedCommand;
+use ringlane_protocol::hosts::FOREIGN_HOST;
 use ringlane_tls::Tls;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant as WallTime;
@@ -205,7 +206,29 @@ impl Admin {
         }
     }
 
+    /// Checks the host and the conditions of a request, and answers it.
     async fn answer(
+        &self,
+        request: &HttpRequest<'_>,
+        body: &[u8],
+        visitor: &Visitor<'_>,
+    ) -> HttpResponse {
+        if !self.node.config.admin_hosts().allow(request.host) {
+            return HttpResponse::text(HttpStatus::Forbidden, FOREIGN_HOST);
+        }
+        let Some(unmet) = request.unmet else { return self.route(request, body, visitor).await };
+        if matches!(request.method, Method::Get | Method::Head) {
+            let page = self.route(request, body, visitor).await;
+            if page.status != HttpStatus::Ok {
+                return page;
+            } else if unmet == HttpStatus::NotModified {
+                return HttpResponse { status: unmet, ..page };
+            }
+        }
+        HttpResponse::text(unmet, "the pages of this port have no entity tags and take no parts")
+    }
+
+    async fn route(
         &self,
         request: &HttpRequest<'_>,
         body: &[u8],

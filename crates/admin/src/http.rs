@@ -7,10 +7,9 @@ use std::fmt::Write;
 
 use base64ct::{Base64, Encoding};
 use percent_encoding::percent_decode;
+pub use ringlane_protocol::http::HEAD_BYTES_MAX;
+use ringlane_protocol::http::Head;
 use zeroize::Zeroizing;
-
-/// Longest head of a request in bytes; a longer one is answered 431.
-pub const HEAD_BYTES_MAX: usize = 8 << 10;
 
 /// Media type of text for people.
 pub const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
@@ -30,6 +29,8 @@ const BROWSER_RULES: &str = "Content-Security-Policy: default-src 'none'; script
 pub enum HttpStatus {
     /// 200.
     Ok,
+    /// 304: the request has `If-None-Match: *`.
+    NotModified,
     /// 400: this is not HTTP/1, or a parameter is wrong.
     BadRequest,
     /// 401: the client has to log in, by the scheme that is named.
@@ -44,6 +45,8 @@ pub enum HttpStatus {
     RequestTimeout,
     /// 409: refused because of the state of the cluster.
     Conflict,
+    /// 412: a condition of the request does not hold.
+    PreconditionFailed,
     /// 431: the head is longer than [`HEAD_BYTES_MAX`].
     HeadTooLarge,
     /// 503: temporarily unavailable.
@@ -54,6 +57,8 @@ impl HttpStatus {
     fn line(self) -> &'static str {
         match self {
             HttpStatus::Ok => "200 OK",
+            HttpStatus::NotModified => "304 Not Modified",
+            HttpStatus::PreconditionFailed => "412 Precondition Failed",
             HttpStatus::BadRequest => "400 Bad Request",
             HttpStatus::Unauthorized(_) => "401 Unauthorized",
             HttpStatus::Forbidden => "403 Forbidden",
@@ -93,6 +98,11 @@ pub struct HttpRequest<'b> {
     pub target: &'b [u8],
     /// The field that says who the client is.
     pub authorization: Option<&'b [u8]>,
+    /// The field `Host`.
+    pub host: Option<&'b [u8]>,
+    /// The status that its conditions or `Content-Range` call for instead of a success. Every page
+    /// exists, and none has an entity tag.
+    pub unmet: Option<HttpStatus>,
     /// Whether a web page sends it: browsers name its origin.
     pub has_origin: bool,
     /// Whether it has the field `Ringlane-Console`. A browser lets a page of another origin send that only after
@@ -139,105 +149,42 @@ impl<'b> HttpRequest<'b> {
 /// # Errors
 /// The status that answers an invalid head. The connection cannot be used any longer.
 pub fn parse(input: &[u8]) -> Result<Option<HttpRequest<'_>>, HttpStatus> {
-    let mut at = 0;
-    let mut line = || -> Option<&[u8]> {
-        let end = at + memchr::memchr(b'\n', &input[at..])?;
-        let line = &input[at..end];
-        at = end + 1;
-        Some(line.strip_suffix(b"\r").unwrap_or(line))
-    };
-    // Skips empty lines before a request, as the standard recommends.
-    let first = loop {
-        match line() {
-            Some(b"") => {}
-            other => break other,
-        }
-    };
-    let Some(first) = first else { return incomplete(input) };
-    let mut request = request_line(first)?;
-    loop {
-        match line() {
-            None => return incomplete(input),
-            Some(b"") => break,
-            Some(field) => header(field, &mut request)?,
-        }
-    }
-    if at > HEAD_BYTES_MAX {
-        return Err(HttpStatus::HeadTooLarge);
-    }
-    Ok(Some(HttpRequest { head_bytes: at, ..request }))
-}
-
-fn incomplete<'b>(input: &[u8]) -> Result<Option<HttpRequest<'b>>, HttpStatus> {
-    if input.len() < HEAD_BYTES_MAX { Ok(None) } else { Err(HttpStatus::HeadTooLarge) }
-}
-
-/// `GET /path?query HTTP/1.1`: a request without fields.
-fn request_line(line: &[u8]) -> Result<HttpRequest<'_>, HttpStatus> {
-    let mut words = line.split(|&byte| byte == b' ');
-    let (Some(method), Some(target), Some(version), None) =
-        (words.next(), words.next(), words.next(), words.next())
-    else {
-        return Err(HttpStatus::BadRequest);
-    };
-    let keep_alive = match version {
-        b"HTTP/1.1" => true,
-        b"HTTP/1.0" => false,
-        _ => return Err(HttpStatus::BadRequest),
-    };
-    if method.is_empty() || !method.iter().all(u8::is_ascii_uppercase) || !target.starts_with(b"/")
-    {
+    let head = Head::parse(input).map_err(|refusal| match refusal.status.starts_with("431") {
+        true => HttpStatus::HeadTooLarge,
+        false => HttpStatus::BadRequest,
+    });
+    let Some(head) = head? else { return Ok(None) };
+    if !head.target.starts_with(b"/") {
         return Err(HttpStatus::BadRequest);
     }
-    let method = match method {
-        b"GET" => Method::Get,
-        b"HEAD" => Method::Head,
-        b"POST" => Method::Post,
-        b"DELETE" => Method::Delete,
-        b"PATCH" => Method::Patch,
+    let method = match head.method {
+        "GET" => Method::Get,
+        "HEAD" => Method::Head,
+        "POST" => Method::Post,
+        "DELETE" => Method::Delete,
+        "PATCH" => Method::Patch,
         _ => Method::Other,
     };
-    Ok(HttpRequest {
+    let is_read = matches!(method, Method::Get | Method::Head);
+    let unmet = match (head.if_match, head.if_none_match) {
+        _ if head.has_content_range && !is_read => Some(HttpStatus::BadRequest),
+        (None | Some(b"*"), Some(b"*")) if is_read => Some(HttpStatus::NotModified),
+        (None | Some(b"*"), known) if known != Some(b"*") => None,
+        _ => Some(HttpStatus::PreconditionFailed),
+    };
+    Ok(Some(HttpRequest {
         method,
-        target,
-        authorization: None,
-        has_origin: false,
-        is_from_console: false,
-        has_body: false,
-        keep_alive,
-        head_bytes: 0,
-        body_bytes: None,
-    })
-}
-
-/// `Name: value`; evaluates the fields that say who asks and whether the connection stays open.
-fn header<'b>(field: &'b [u8], request: &mut HttpRequest<'b>) -> Result<(), HttpStatus> {
-    let colon = memchr::memchr(b':', field).ok_or(HttpStatus::BadRequest)?;
-    let (name, value) = (&field[..colon], field[colon + 1..].trim_ascii());
-    if name.is_empty() || name.iter().any(|byte| byte.is_ascii_whitespace()) {
-        return Err(HttpStatus::BadRequest);
-    }
-    if name.eq_ignore_ascii_case(b"connection") {
-        for option in value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii) {
-            if option.eq_ignore_ascii_case(b"close") {
-                request.keep_alive = false;
-            }
-        }
-    }
-    let has_body = name.eq_ignore_ascii_case(b"transfer-encoding")
-        || name.eq_ignore_ascii_case(b"content-length") && value != b"0";
-    if has_body {
-        (request.has_body, request.keep_alive) = (true, false);
-    }
-    if name.eq_ignore_ascii_case(b"content-length") {
-        request.body_bytes = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-    }
-    if name.eq_ignore_ascii_case(b"authorization") {
-        request.authorization = Some(value);
-    }
-    request.has_origin |= name.eq_ignore_ascii_case(b"origin");
-    request.is_from_console |= name.eq_ignore_ascii_case(b"ringlane-console");
-    Ok(())
+        target: head.target,
+        authorization: head.authorization,
+        host: head.host,
+        unmet,
+        has_origin: head.has_origin,
+        is_from_console: head.is_from_console,
+        has_body: head.has_body(),
+        keep_alive: head.keeps_alive() && !head.has_body(),
+        head_bytes: head.bytes,
+        body_bytes: usize::try_from(head.body_bytes).ok().filter(|_| !head.is_chunked),
+    }))
 }
 
 /// A response.
@@ -278,7 +225,7 @@ impl HttpResponse {
                 .expect("a string takes everything");
         }
         text.push_str("\r\n");
-        if !head_only {
+        if !head_only && *status != HttpStatus::NotModified {
             text.push_str(body);
         }
         text.into_bytes()
@@ -384,5 +331,19 @@ mod tests {
         let refusal =
             HttpResponse::text(HttpStatus::MethodNotAllowed("GET, HEAD"), "no").bytes(false, true);
         assert!(String::from_utf8(refusal).unwrap().contains("\r\nAllow: GET, HEAD\r\n"));
+    }
+
+    #[test]
+    fn conditions_are_judged_for_pages_without_an_entity_tag() {
+        for (head, unmet) in [
+            ("GET / HTTP/1.1\r\nIf-None-Match: \"1\"", None),
+            ("POST / HTTP/1.1\r\nIf-Match: *", None),
+            ("GET / HTTP/1.1\r\nIf-None-Match: *", Some(HttpStatus::NotModified)),
+            ("POST / HTTP/1.1\r\nIf-None-Match: *", Some(HttpStatus::PreconditionFailed)),
+            ("PATCH / HTTP/1.1\r\nIf-Match: \"1\"", Some(HttpStatus::PreconditionFailed)),
+            ("PATCH / HTTP/1.1\r\nContent-Range: bytes 0-1/9", Some(HttpStatus::BadRequest)),
+        ] {
+            assert_eq!(request(&format!("{head}\r\n\r\n")).unmet, unmet, "{head}");
+        }
     }
 }

@@ -5,6 +5,23 @@ use super::{ConfigError, Queues, require};
 use ringlane_protocol::Limits;
 
 impl Queues {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        require(self.mesh_ring_bytes.is_power_of_two() && self.mesh_ring_bytes >= 1024, || {
+            format!("a mesh ring of {} bytes is not a power of two from 1024", self.mesh_ring_bytes)
+        })?;
+        let buffers = self.receive_buffers;
+        require(buffers.is_power_of_two() && buffers <= 32_768, || {
+            format!("{buffers} receive buffers are not a power of two up to 32768")
+        })?;
+        require(self.receive_buffer_bytes >= 256, || {
+            format!("receive buffers of {} bytes are below 256", self.receive_buffer_bytes)
+        })?;
+        self.check_client_limits()?;
+        require(self.pipeline_depth_max > 0, || {
+            "a pipeline depth of 0 admits no request: allow at least 1".into()
+        })
+    }
+
     pub(super) fn check_client_limits(&self) -> Result<(), ConfigError> {
         let (least, most) = (Limits::WORDS_LEAST, Limits::WORDS_MOST);
         require((least..=most).contains(&(self.words_max as usize)), || {

@@ -19,6 +19,7 @@ pub mod cluster;
 pub mod describe;
 #[doc(hidden)]
 pub mod descriptors;
+mod hosts;
 mod journal;
 pub mod listener;
 pub mod live;
@@ -183,6 +184,8 @@ pub struct Config {
     pub gather: Duration,
     /// Address that serves statistics and health over HTTP.
     pub admin: Option<SocketAddr>,
+    /// Names besides `localhost` under which an HTTP port on loopback without users is served.
+    pub allowed_hosts: Vec<String>,
     /// Which calls are logged as slow, at first.
     pub slow_log: SlowLogConfig,
     /// Log level.
@@ -365,6 +368,7 @@ impl Default for Config {
             busy_poll: Duration::from_micros(50),
             gather: Duration::ZERO,
             admin: None,
+            allowed_hosts: Vec::new(),
             slow_log: SlowLogConfig::default(),
             log: LogLevel::Info,
             log_format: LogFormat::Text,
@@ -442,6 +446,7 @@ impl Config {
         let strict = self.cluster.as_ref().filter(|_| replication.is_strict());
         Limits {
             quorums,
+            hosts: self.hosts_at(&self.listen),
             atomic_write_bytes_max: strict
                 .map_or(0, |it| it.transaction_bytes_max(self.item_bytes_max)),
             item_bytes_max: self.item_bytes_max,
@@ -551,25 +556,6 @@ impl Config {
         let port = cluster.listen.port();
         require(!self.is_client_address(cluster.listen), || {
             format!("cluster port {port} is also a client port: use another")
-        })
-    }
-}
-
-impl Queues {
-    fn check(&self) -> Result<(), ConfigError> {
-        require(self.mesh_ring_bytes.is_power_of_two() && self.mesh_ring_bytes >= 1024, || {
-            format!("a mesh ring of {} bytes is not a power of two from 1024", self.mesh_ring_bytes)
-        })?;
-        let buffers = self.receive_buffers;
-        require(buffers.is_power_of_two() && buffers <= 32_768, || {
-            format!("{buffers} receive buffers are not a power of two up to 32768")
-        })?;
-        require(self.receive_buffer_bytes >= 256, || {
-            format!("receive buffers of {} bytes are below 256", self.receive_buffer_bytes)
-        })?;
-        self.check_client_limits()?;
-        require(self.pipeline_depth_max > 0, || {
-            "a pipeline depth of 0 admits no request: allow at least 1".into()
         })
     }
 }

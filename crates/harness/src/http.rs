@@ -39,7 +39,7 @@ impl Answer {
 
 /// Sends `METHOD TARGET` with a further field, unless that is empty.
 pub fn ask(client: &mut Client, line: &str, field: &str, body: &[u8]) -> Answer {
-    let field = if field.is_empty() { "Host: node" } else { field };
+    let field = if field.is_empty() { "Host: localhost" } else { field };
     let head = format!("{line} HTTP/1.1\r\n{field}\r\nContent-Length: {}\r\n\r\n", body.len());
     client.send(&[head.as_bytes(), body].concat());
     read_answer(client, !line.starts_with("HEAD"))

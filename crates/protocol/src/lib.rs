@@ -31,6 +31,7 @@ pub mod compact;
 mod decoding;
 mod gather;
 mod guessing;
+pub mod hosts;
 pub mod http;
 mod limits;
 mod line_buffer;

@@ -1,5 +1,6 @@
 //! What decoders accept, as the configuration says.
 
+use crate::hosts::AllowedHosts;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
 
@@ -31,6 +32,8 @@ pub struct Limits {
     pub databases: u8,
     /// Those that are kept whole on one core, and so cannot change places.
     pub pinned: Databases,
+    /// The names under which the HTTP port may be asked for.
+    pub hosts: AllowedHosts,
     /// Replicas that agree to a read and to a write, by the code of their [`Consistency`].
     pub quorums: [(u8, u8); Consistency::COUNT],
 }
@@ -47,6 +50,7 @@ impl Default for Limits {
             atomic_write_bytes_max: 0,
             databases: Database::COUNT_MAX as u8,
             pinned: Databases::NONE,
+            hosts: AllowedHosts::default(),
             quorums: [(1, 1); Consistency::COUNT],
         }
     }

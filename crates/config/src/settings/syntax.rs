@@ -135,6 +135,8 @@ pub static SCHEDULE: Syntax<SnapshotSchedule> =
 
 pub static NAME: Syntax<String> =
     text("NAME", |text, _| Ok(text.into()), String::clone).with_form(ValueForm::String);
+pub static NAMES: Syntax<String> =
+    text("NAME", |text, _| Ok(text.trim().into()), String::clone).with_form(ValueForm::List);
 pub static FILE: Syntax<PathBuf> = path("FILE", ValueForm::Path);
 pub static FILES: Syntax<PathBuf> = path("FILE", ValueForm::PathList);
 pub static DIRECTORY: Syntax<PathBuf> = path("DIR", ValueForm::Path);

@@ -1,4 +1,4 @@
-//! What decides how much of a value a read is sent: `If-None-Match`, `Range` and `If-Range` (RFC 9110, sections
+//! What decides how much of a value a read is sent: `If-Match`, `If-None-Match`, `Range` and `If-Range` (RFC 9110, sections
 //! 13 and 14).
 //!
 //! They are judged when the item is found, so they travel as the tail of the reply. A range is cut from the answer
@@ -8,12 +8,14 @@ use std::ops::Range;
 
 use bumpalo::Bump;
 
-use super::head::{Head, split, token};
+use super::head::{Head, split, token, tokens};
 use crate::numbers::digits;
 use ringlane_types::request::Hit;
 
 /// Longest field `Range` in bytes that is not ignored: enough for two numbers.
 const RANGE_BYTES_MAX: usize = 48;
+/// Most entity tags of a list that are compared.
+const TAGS_MAX: usize = 10;
 
 /// What is sent of a value.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,6 +23,8 @@ pub(super) enum Portion {
     Whole,
     /// Nothing: the client has it.
     Known,
+    /// Nothing: `If-Match` names other versions.
+    Mismatched,
     /// These bytes, at least one.
     Part(Range<u32>),
     /// Nothing: the range has none of its bytes.
@@ -30,24 +34,38 @@ pub(super) enum Portion {
 /// The conditions of a request, one a line, as far as they can have an effect.
 #[inline]
 pub(super) fn tail<'b>(head: &Head<'b>, scratch: &'b Bump) -> &'b [u8] {
-    // Anything but one of our tags matches nothing.
-    let known = head.if_none_match.filter(|tag| *tag == b"*" || token(tag).is_some());
-    let may_match = || head.if_range.is_none_or(|tag| token(tag).is_some());
-    match head.range {
-        Some(range) if head.method == "GET" && range.len() <= RANGE_BYTES_MAX && may_match() => {
-            let lines = [known.unwrap_or_default(), range, head.if_range.unwrap_or_default()];
-            scratch.alloc_slice_copy(&lines.join(&b'\n'))
-        }
-        _ => known.unwrap_or_default(),
-    }
+    let is_plain = head.if_match.or(head.if_none_match).or(head.range).is_none();
+    if is_plain || !matches!(head.method, "GET" | "HEAD") { b"" } else { conditions(head, scratch) }
+}
+
+#[cold]
+fn conditions<'b>(head: &Head<'b>, scratch: &'b Bump) -> &'b [u8] {
+    // A list is reduced to our own tags, which bounds the tail.
+    let reduced = |list: Option<&[u8]>, is_weak_enough| match list {
+        None => String::new(),
+        Some(b"*") => "*".into(),
+        Some(list) => tokens(list, is_weak_enough)
+            .take(TAGS_MAX)
+            .fold("-".into(), |all, it| format!("{all},\"{it}\"")),
+    };
+    let (wanted, known) = (reduced(head.if_match, false), reduced(head.if_none_match, true));
+    let may_match = head.method == "GET" && head.if_range.is_none_or(|tag| token(tag).is_some());
+    let range = head.range.filter(|range| may_match && range.len() <= RANGE_BYTES_MAX);
+    let (range, if_range) =
+        (range.unwrap_or_default(), range.and(head.if_range).unwrap_or_default());
+    scratch.alloc_slice_copy(&[wanted.as_bytes(), known.as_bytes(), range, if_range].join(&b'\n'))
 }
 
 impl Portion {
     /// What a request with this [`tail`] is sent of the item that it has found.
     pub(super) fn of(tail: &[u8], hit: &Hit<'_>) -> Self {
-        let (known, rest) = split(tail, b'\n');
+        let (wanted, rest) = split(tail, b'\n');
+        let (known, rest) = split(rest, b'\n');
         let (range, if_range) = split(rest, b'\n');
-        if known == b"*" || token(known) == Some(hit.cas) {
+        let matches = |list: &[u8]| list == b"*" || tokens(list, false).any(|it| it == hit.cas);
+        if !wanted.is_empty() && !matches(wanted) {
+            return Portion::Mismatched;
+        } else if matches(known) {
             return Portion::Known;
         }
         let is_same = if_range.is_empty() || token(if_range) == Some(hit.cas);

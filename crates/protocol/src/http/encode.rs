@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::conditions::Portion;
-use super::lines::{FORBIDDEN, Lines, TEXT, is_missing, not_modified, refusal};
+use super::lines::{FAILED_CONDITION, FORBIDDEN, Lines, TEXT, is_missing, not_modified, refusal};
 use super::{Framing, HttpForm, JSON, RAW, Refusal, json_answer};
 use crate::{AdminAnswer, Output, Reply};
 use ringlane_types::request::{Hit, Response, Value};
@@ -30,6 +30,14 @@ pub(crate) fn encode(
         Response::Hit(hit) => match Portion::of(reply.tail, hit) {
             Portion::Whole => return whole(form, hit, now, out),
             Portion::Known => return not_modified(form, hit, now, out),
+            Portion::Mismatched => {
+                return refuse(
+                    FAILED_CONDITION.status,
+                    FAILED_CONDITION.sentence,
+                    form.framing,
+                    out,
+                );
+            }
             Portion::Part(range) => return part(form, hit, range, now, out),
             Portion::Beyond => {
                 lines.begin("416 Range Not Satisfiable", form.framing);

@@ -1,4 +1,4 @@
-//! The head of a request: where it ends, and the fields that matter.
+//! The head of a request to either HTTP port: where it ends, and the fields that matter.
 //!
 //! Whatever could make a proxy and this node disagree about the end of a request is refused, and ends the
 //! connection (RFC 9112, section 6.3).
@@ -7,7 +7,7 @@ use super::{Framing, JSON, Persistence, RAW, Refusal};
 use crate::numbers::digits;
 
 /// Longest head in bytes.
-pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
+pub const HEAD_BYTES_MAX: usize = 8 << 10;
 /// Most fields of a head.
 const FIELDS_MAX: usize = 64;
 
@@ -21,13 +21,14 @@ const UNKNOWN_CODING: Refusal =
 
 /// A head that has arrived.
 #[derive(Debug, Default)]
-pub(super) struct Head<'b> {
+#[expect(missing_docs, reason = "the others are the fields of the same name")]
+pub struct Head<'b> {
     /// Its length.
     pub bytes: usize,
     pub method: &'b str,
     /// The path, with a query if there is one.
     pub target: &'b [u8],
-    pub framing: Framing,
+    pub(super) framing: Framing,
     /// The length of the body; 0 for one in chunks.
     pub body_bytes: u64,
     pub is_chunked: bool,
@@ -37,6 +38,12 @@ pub(super) struct Head<'b> {
     pub expects_continue: bool,
     /// Whether a web page sends it: browsers name its origin.
     pub has_origin: bool,
+    /// Whether a browser says that a page of another origin has caused it, as by `<img>`.
+    pub is_cross_origin: bool,
+    /// Whether it has the field `Ringlane-Console`.
+    pub is_from_console: bool,
+    pub has_content_range: bool,
+    pub host: Option<&'b [u8]>,
     pub authorization: Option<&'b [u8]>,
     pub if_match: Option<&'b [u8]>,
     pub if_none_match: Option<&'b [u8]>,
@@ -50,7 +57,7 @@ impl<'b> Head<'b> {
     ///
     /// # Errors
     /// The answer to an invalid one, behind which nothing can be understood.
-    pub(super) fn parse(input: &'b [u8]) -> Result<Option<Self>, Refusal> {
+    pub fn parse(input: &'b [u8]) -> Result<Option<Self>, Refusal> {
         let allowed = &input[..input.len().min(HEAD_BYTES_MAX)];
         let mut fields = [const { std::mem::MaybeUninit::uninit() }; FIELDS_MAX];
         let mut request = httparse::Request::new(&mut []);
@@ -72,6 +79,7 @@ impl<'b> Head<'b> {
         for &httparse::Header { name, value } in request.headers.iter() {
             let is = |known: &str| name.eq_ignore_ascii_case(known);
             let place = match () {
+                () if is("host") => &mut head.host,
                 () if is("content-length") => &mut length,
                 () if is("connection") => &mut connection,
                 () if is("authorization") => &mut head.authorization,
@@ -85,6 +93,9 @@ impl<'b> Head<'b> {
                 () => {
                     head.framing.is_json |= is("accept") && prefers_json(value);
                     head.has_origin |= is("origin");
+                    head.is_cross_origin |= is("sec-fetch-site") && value.ends_with(b"-site");
+                    head.is_from_console |= is("ringlane-console");
+                    head.has_content_range |= is("content-range");
                     head.expects_continue |= is_current && is("expect");
                     continue;
                 }
@@ -113,8 +124,13 @@ impl<'b> Head<'b> {
         Ok(Some(head))
     }
 
+    /// Whether the client may send another request on the connection.
+    pub fn keeps_alive(&self) -> bool {
+        self.framing.persistence != Persistence::Close
+    }
+
     /// Whether a body follows.
-    pub(super) fn has_body(&self) -> bool {
+    pub fn has_body(&self) -> bool {
         self.body_bytes > 0 || self.is_chunked
     }
 }
@@ -128,6 +144,13 @@ pub(super) fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
 pub(super) fn token(tag: &[u8]) -> Option<u64> {
     let quoted = tag.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
     digits(quoted).filter(|token| *token != 0 && quoted.len() <= 20)
+}
+
+/// The CAS tokens in a list of entity tags. Weak tags count only if `is_weak_enough`.
+pub(super) fn tokens(list: &[u8], is_weak_enough: bool) -> impl Iterator<Item = u64> {
+    list.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).filter_map(move |tag| {
+        token(tag.strip_prefix(b"W/").filter(|_| is_weak_enough).unwrap_or(tag))
+    })
 }
 
 /// Whether a media type is this one, whatever its parameters.

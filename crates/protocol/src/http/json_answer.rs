@@ -40,6 +40,10 @@ pub(super) fn encode(
         object.outcome(form, response, now);
         return result(&object.end(), place, form.framing, out);
     }
+    let response = match response {
+        Response::Hit(hit) if Portion::of(tail, hit) == Portion::Mismatched => &Response::Exists,
+        response => response,
+    };
     let (cas, deadline) = match response {
         Response::Hit(hit) if Portion::of(tail, hit) == Portion::Known => {
             return not_modified(form, hit, now, out);

@@ -7,11 +7,14 @@ use ringlane_types::request::{Hit, Marks, Response};
 use ringlane_types::time::{Deadline, Instant};
 
 /// A head, and a body if that is a short line.
-pub(super) type Lines = LineBuffer<512>;
+pub(super) type Lines = LineBuffer<576>;
 
 /// Media type of a line of text.
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 const UNAVAILABLE: &str = "503 Service Unavailable\r\nRetry-After: 1";
+/// The answer to a request whose condition does not hold.
+pub(super) const FAILED_CONDITION: Refusal =
+    Refusal::new("412 Precondition Failed", "the item is not as the condition says");
 /// The answer to a user who lacks a right.
 pub(super) const FORBIDDEN: Refusal = Refusal::new("403 Forbidden", "permission denied");
 
@@ -25,7 +28,7 @@ pub(super) fn is_missing(form: HttpForm, response: &Response<'_>) -> bool {
 pub(super) fn refusal(response: &Response<'_>) -> Refusal {
     let (status, sentence) = match response {
         Response::NotStored | Response::Exists | Response::NotFound | Response::Miss => {
-            ("412 Precondition Failed", "the item is not as the condition says")
+            return FAILED_CONDITION;
         }
         Response::NonNumeric => ("409 Conflict", "the value is not a number"),
         Response::WrongType => ("409 Conflict", "the key holds a list, set, hash or sorted set"),
@@ -106,7 +109,8 @@ impl Lines {
     /// Ends the head of an answer with a body.
     #[inline]
     pub(super) fn content(&mut self, media_type: &str, bytes: usize) {
-        self.push(b"\r\nContent-Type: ");
+        // Browsers then keep the body from the `<script>` and `<img>` of other sites.
+        self.push(b"\r\nCross-Origin-Resource-Policy: same-origin\r\nContent-Type: ");
         self.push(media_type.as_bytes());
         self.push(b"\r\nContent-Length: ");
         self.number(bytes);

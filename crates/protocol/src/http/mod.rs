@@ -24,6 +24,7 @@ mod tests;
 
 pub use decode::HttpDecoder;
 pub(crate) use encode::{encode, encode_admin};
+pub use head::{HEAD_BYTES_MAX, Head};
 
 /// Media type of JSON.
 const JSON: &str = "application/json";
@@ -97,9 +98,9 @@ enum Persistence {
 
 /// An answer that is an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Refusal {
+pub struct Refusal {
     /// Code and reason, and any fields that this status requires.
-    status: &'static str,
+    pub status: &'static str,
     sentence: &'static str,
 }
 

@@ -3,8 +3,10 @@
 use bumpalo::Bump;
 
 use super::conditions;
-use super::head::{Head, split, token};
+use super::head::{Head, split, tokens};
+use super::lines::FAILED_CONDITION;
 use super::{HttpForm, Refusal};
+use crate::hosts::FOREIGN_HOST;
 use crate::numbers::{digits, sign};
 use crate::{Context, MemcachedCommand, Reply, ReplyForm};
 use ringlane_types::hash::KeyHash;
@@ -25,7 +27,7 @@ const NO_METHOD_NOR_POST: Refusal = Refusal {
 };
 const FROM_PAGE: Refusal = Refusal::new("403 Forbidden", "web pages may not use the cache");
 const BAD_CONDITION: Refusal = Refusal::bad_request(
-    "If-Match takes one ETag, with PUT also *; If-None-Match one with GET and HEAD, * with PUT",
+    "a write takes If-Match with * or one ETag of this server; PUT also takes If-None-Match: *",
 );
 const BAD_TTL: Refusal =
     Refusal::bad_request("a TTL is whole seconds up to 4294967295, and goes with PUT or incr");
@@ -57,14 +59,18 @@ struct Parameters {
 /// # Errors
 /// The answer to one that asks for nothing known.
 pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed<'b>, Refusal> {
-    if head.has_origin {
+    if head.has_origin || head.is_cross_origin {
         return Err(FROM_PAGE);
+    } else if !context.limits.hosts.allow(head.host) {
+        return Err(Refusal::new("403 Forbidden", FOREIGN_HOST));
+    } else if head.has_content_range && matches!(head.method, "PUT" | "POST") {
+        return Err(Refusal::bad_request("Content-Range is not supported: send the whole value"));
     }
     let (path, query) = split(without_host(head.target), b'?');
     let Some(key) = path.strip_prefix(b"/cache/") else { return page(path, head) };
     let parameters = Parameters::read(query, head, context)?;
     let (key, (command, operation)) = match head.method {
-        "GET" | "HEAD" => (key, read(head)?),
+        "GET" | "HEAD" => (key, read(head)),
         "PUT" => (key, store(head, &parameters)?),
         "DELETE" => (key, delete(head)?),
         "POST" if key == b"batch" => return batch(head, &parameters),
@@ -114,12 +120,9 @@ fn batch<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Routed<'b>, Ref
 
 type Asked<'b> = (MemcachedCommand, Operation<'b>);
 
-fn read<'b>(head: &Head<'_>) -> Result<Asked<'b>, Refusal> {
-    if head.if_match.is_some() {
-        return Err(BAD_CONDITION);
-    }
+fn read<'b>(head: &Head<'_>) -> Asked<'b> {
     let get = Get { omits_value: head.framing.omits_body, ..Get::default() };
-    Ok((MemcachedCommand::Get, Operation::Get(get)))
+    (MemcachedCommand::Get, Operation::Get(get))
 }
 
 fn store<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refusal> {
@@ -127,9 +130,7 @@ fn store<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refu
         (None, None) => (MemcachedCommand::Set, StoreMode::Set, None),
         (None, Some(b"*")) => (MemcachedCommand::Add, StoreMode::Add, None),
         (Some(b"*"), None) => (MemcachedCommand::Replace, StoreMode::Replace, None),
-        (Some(tag), None) => {
-            (MemcachedCommand::Cas, StoreMode::Set, Some(token(tag).ok_or(BAD_CONDITION)?))
-        }
+        (Some(_), None) => (MemcachedCommand::Cas, StoreMode::Set, compared(head)?),
         _ => return Err(BAD_CONDITION),
     };
     let deadline = parameters.deadline.unwrap_or(Deadline::NEVER);
@@ -148,7 +149,7 @@ fn count<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refu
     let (delta, decrement) = parameters.delta.unwrap_or((1, false));
     let first = (if decrement { 0 } else { delta }, parameters.deadline.unwrap_or(Deadline::NEVER));
     let compare = compared(head)?;
-    let create = compare.is_none().then_some(first);
+    let create = head.if_match.is_none().then_some(first);
     let sum = Arithmetic { compare, create, ..Arithmetic::by(delta, decrement) };
     let command = if decrement { MemcachedCommand::Decr } else { MemcachedCommand::Incr };
     Ok((command, Operation::Arithmetic(sum)))
@@ -156,9 +157,15 @@ fn count<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refu
 
 /// The token of If-Match, where that is the only condition there can be.
 fn compared(head: &Head<'_>) -> Result<Option<u64>, Refusal> {
-    match head.if_none_match {
-        Some(_) => Err(BAD_CONDITION),
-        None => head.if_match.map(|tag| token(tag).ok_or(BAD_CONDITION)).transpose(),
+    match (head.if_match, head.if_none_match) {
+        (_, Some(_)) => Err(BAD_CONDITION),
+        (None | Some(b"*"), None) => Ok(None),
+        (Some(list), None) => {
+            let mut tokens = tokens(list, false);
+            // A weak or foreign tag matches no version.
+            let first = tokens.next().ok_or(FAILED_CONDITION)?;
+            tokens.all(|it| it == first).then_some(Some(first)).ok_or(BAD_CONDITION)
+        }
     }
 }
 

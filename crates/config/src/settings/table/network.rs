@@ -56,6 +56,10 @@ pub(super) static ROWS: &[Setting] = &[
              `ringlane cluster` commands",
         )
         .line_with("admin", |config| Some(config.admin?.to_string())),
+    setting("allowed-hosts", Network, ALLOWED_HOSTS).help(
+        "Comma-separated names that the HTTP ports accept in `Host`, on loopback without users. IP \
+         addresses and `localhost` are always accepted",
+    ),
     setting("backlog", Network, field!(backlog, COUNT))
         .short('b')
         .aliases(&["listen-backlog", "tcp-backlog"])
@@ -82,6 +86,9 @@ pub(super) static ROWS: &[Setting] = &[
         .computed_default("`on` with `--cpus`, `off` under a CPU quota, otherwise `auto`")
         .line("pinning"),
 ];
+
+const ALLOWED_HOSTS: Storage =
+    Storage::new(&NAMES, Store::Config(|config, values| config.allowed_hosts = NAMES.all(values)));
 
 fn listeners(config: &Config) -> Option<String> {
     let mut all: Vec<String> = config.main_addresses().map(|it| it.to_string()).collect();
