@@ -73,10 +73,50 @@ impl Host {
     }
 }
 
-/// This process's command line, quoted so that a shell takes it back.
+/// This process's command line without secrets, quoted so that a shell takes it back.
 pub(crate) fn command_line() -> String {
-    let arguments: Vec<String> = std::env::args().map(|argument| quoted(&argument)).collect();
-    arguments.join(" ")
+    line_of(std::env::args())
+}
+
+fn line_of(arguments: impl Iterator<Item = String>) -> String {
+    let mut is_secret = false;
+    let shown = arguments.map(|argument| {
+        match std::mem::replace(&mut is_secret, SECRET_FLAGS.contains(&&*argument)) {
+            true => HIDDEN.into(),
+            false => quoted(&without_secrets(&argument)),
+        }
+    });
+    Vec::from_iter(shown).join(" ")
+}
+
+/// Flags whose value is a secret: ringload's own, and those of the servers that it starts.
+const SECRET_FLAGS: [&str; 5] =
+    ["--password", "--requirepass", "--masterauth", "--primaryauth", "--tls-key-file-pass"];
+const HIDDEN: &str = "HIDDEN";
+
+/// A flag or a shell command, with the value of each secret flag replaced.
+pub(crate) fn without_secrets(text: &str) -> String {
+    let found = SECRET_FLAGS.iter().filter_map(|flag| {
+        let is_flag = |at: &usize| text[*at..].starts_with([' ', '=']);
+        text.match_indices(flag).map(|(at, _)| at + flag.len()).find(is_flag)
+    });
+    let Some(end) = found.min() else { return text.into() };
+    let (mut quote, mut is_escaped) = (None, false);
+    let is_end = |letter: char| {
+        match (std::mem::take(&mut is_escaped), letter) {
+            (true, _) => {}
+            (_, '\\') => is_escaped = quote != Some('\''),
+            (_, '"' | '\'') if quote.is_none_or(|open| open == letter) => {
+                quote = quote.xor(Some(letter));
+            }
+            // A whole argument has lost its quotes.
+            _ => return letter == ' ' && quote.is_none() && !text.starts_with("--"),
+        }
+        false
+    };
+    let value = text[end + 1..].trim_start();
+    let rest = value.find(is_end).map_or("", |at| &value[at..]);
+    format!("{}{HIDDEN}{}", &text[..=end], without_secrets(rest))
 }
 
 fn quoted(argument: &str) -> String {
@@ -160,5 +200,15 @@ mod tests {
         let host = Host::observe();
         assert!(host.cpus_online > 0 && host.memory_mebibytes > 0);
         assert_ne!(host.kernel, "unknown");
+    }
+
+    #[test]
+    fn a_recorded_command_has_no_password() {
+        let words =
+            ["run", "--password", "a b", "--password=c d", "x=srv --requirepass 'e f' -p 1"];
+        assert_eq!(
+            line_of(words.into_iter().map(String::from)),
+            "run --password HIDDEN --password=HIDDEN 'x=srv --requirepass HIDDEN -p 1'"
+        );
     }
 }

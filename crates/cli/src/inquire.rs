@@ -8,13 +8,14 @@ use std::fmt::Write as _;
 
 use clap::{Args, Subcommand};
 use ringlane_cluster::governor::SKEW_WARNING_MILLIS;
+use ringlane_metrics::stats::json::is_number;
 use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 
 use super::CliError;
 use super::asking::Port;
 use super::dialling::Dialling;
-use ringlane_config::values::{UnitDuration, complaint};
+use ringlane_config::values::{UnitDuration, complaint, printable};
 
 mod all_nodes;
 mod distribution;
@@ -215,13 +216,13 @@ impl Cluster {
     fn json(&self) -> String {
         let mut text = String::from("{");
         for (name, value) in &self.figures {
-            let _ = write!(text, "{}:{},", quoted(name), json_value(value));
+            let _ = write!(text, "{}:{},", quoted(name), json_value(name, value));
         }
         text.push_str("\"nodes\":[");
         for (at, (id, member)) in self.members.iter().enumerate() {
             let _ = write!(text, "{}{{\"id\":{}", if at > 0 { "," } else { "" }, quoted(id));
             for (name, value) in member {
-                let _ = write!(text, ",{}:{}", quoted(name), json_value(value));
+                let _ = write!(text, ",{}:{}", quoted(name), json_value(name, value));
             }
             text.push('}');
         }
@@ -273,7 +274,13 @@ impl Cluster {
                 let _ = write!(text, "{comma}{{\"key\":{key},{position},\"nodes\":[{nodes}]}}");
             } else {
                 let nodes: Vec<&str> = nodes.collect();
-                let _ = writeln!(text, "{key:widest$}  {:08x}  {}", point.0, nodes.join(" "));
+                let _ = writeln!(
+                    text,
+                    "{:widest$}  {:08x}  {}",
+                    printable(key),
+                    point.0,
+                    nodes.join(" ")
+                );
             }
         }
         Ok(if json { format!("[{text}]\n") } else { text })
@@ -281,8 +288,10 @@ impl Cluster {
 }
 
 /// A statistic as JSON: numbers bare, everything else as a string.
-fn json_value(value: &str) -> String {
-    if value.parse::<f64>().is_ok_and(f64::is_finite) { value.into() } else { quoted(value) }
+fn json_value(name: &str, value: &str) -> String {
+    let is_text = matches!(name, "cluster_name" | "node_id" | "zone");
+    let digits = value.strip_prefix('-').unwrap_or(value);
+    if !is_text && is_number(digits) { value.into() } else { quoted(value) }
 }
 
 fn quoted(text: &str) -> String {
@@ -291,7 +300,7 @@ fn quoted(text: &str) -> String {
         match c {
             '"' => quoted.push_str("\\\""),
             '\\' => quoted.push_str("\\\\"),
-            c if c < ' ' => {
+            c if c.is_control() => {
                 let _ = write!(quoted, "\\u{:04x}", c as u32);
             }
             c => quoted.push(c),
@@ -308,8 +317,9 @@ mod tests {
     #[test]
     fn texts_are_quoted_as_json_demands_and_numbers_stay_bare() {
         assert_eq!(quoted("a\"b\\c\n"), "\"a\\\"b\\\\c\\u000a\"");
-        assert_eq!(json_value("0.2500"), "0.2500");
-        assert_eq!(json_value("127.0.0.1:7000"), "\"127.0.0.1:7000\"");
-        assert_eq!(json_value("inf"), "\"inf\"");
+        assert_eq!(json_value("share", "0.2500"), "0.2500");
+        assert_eq!(json_value("share", "127.0.0.1:7000"), "\"127.0.0.1:7000\"");
+        assert_eq!(json_value("cluster_name", "007"), "\"007\"");
+        assert_eq!(json_value("share", "inf"), "\"inf\"");
     }
 }

@@ -22,7 +22,7 @@ pub struct ReportLine {
 pub fn describe(config: &Config) -> String {
     let mut text = String::new();
     each_setting(config, |name, value| {
-        let _ = writeln!(text, "  {name:<16} {value}");
+        let _ = writeln!(text, "  {name:<16} {}", crate::values::printable(&value));
     });
     text
 }

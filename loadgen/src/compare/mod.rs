@@ -39,7 +39,10 @@ pub(crate) fn run(compare: &args::Compare) -> Result<(), Error> {
     };
     let mut comparison = Comparison {
         rounds: compare.rounds,
-        servers: specs.iter().map(|spec| (spec.name.clone(), spec.text.clone())).collect(),
+        servers: specs
+            .iter()
+            .map(|spec| (spec.name.clone(), crate::host::without_secrets(&spec.text)))
+            .collect(),
         rows: Vec::new(),
     };
     for row in rows {

@@ -9,6 +9,8 @@ use std::fmt::Write;
 
 use log::Level;
 
+use base64ct::{Base64, Encoding};
+
 use super::CoreState;
 use crate::server::core_message::CoreMessage;
 use crate::server::links::LinkTable;
@@ -219,7 +221,7 @@ fn action(change: KeyChange) -> &'static str {
 }
 
 /// What has become of a key, or of all keys of a database, in JSON. In a key that is not text, other bytes are
-/// shown as U+FFFD.
+/// shown as U+FFFD, and `key_base64` has the exact key.
 fn in_json(key: Option<&[u8]>, action: &str, database: Database, millis: u64) -> String {
     let mut text = String::from("{\"key\":");
     match key {
@@ -229,13 +231,16 @@ fn in_json(key: Option<&[u8]>, action: &str, database: Database, millis: u64) ->
             for letter in String::from_utf8_lossy(key).chars() {
                 match letter {
                     '"' | '\\' => text.extend(['\\', letter]),
-                    '\0'..='\x1f' => {
+                    _ if letter.is_control() => {
                         let _ = write!(text, "\\u{:04x}", u32::from(letter));
                     }
                     _ => text.push(letter),
                 }
             }
             text.push('"');
+            if str::from_utf8(key).is_err() {
+                let _ = write!(text, ",\"key_base64\":\"{}\"", Base64::encode_string(key));
+            }
         }
     }
     let database = database.number();
@@ -253,7 +258,10 @@ mod tests {
         let json = |key| in_json(key, "set", Database::FIRST, 7);
         let rest = ",\"action\":\"set\",\"database\":0,\"timestamp\":7}";
         assert_eq!(json(Some(b"a\"b\\c\n")), format!("{{\"key\":\"a\\\"b\\\\c\\u000a\"{rest}"));
-        assert_eq!(json(Some(b"\xff")), format!("{{\"key\":\"\u{fffd}\"{rest}"));
+        assert_eq!(
+            json(Some(b"\xff")),
+            format!("{{\"key\":\"\u{fffd}\",\"key_base64\":\"/w==\"{rest}")
+        );
         assert_eq!(json(None), format!("{{\"key\":null{rest}"));
     }
 }

@@ -11,6 +11,7 @@ use ringlane_cluster::governor::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster::membership::Health;
+use ringlane_config::values::printable;
 use ringlane_ring::Point;
 
 /// A node with points on the ring, and its client address.
@@ -88,11 +89,11 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     };
     let replication = config.replication;
     emit(format_args!("cluster_enabled"), format_args!("1"));
-    emit(format_args!("cluster_name"), format_args!("{}", config.name));
+    emit(format_args!("cluster_name"), format_args!("{}", printable(&config.name)));
     emit(format_args!("node_id"), format_args!("{}", config.node_id));
     emit(format_args!("epoch"), format_args!("{}", view.epoch));
     if let Some(awaits) = &view.awaits {
-        emit(format_args!("awaits"), format_args!("{awaits}"));
+        emit(format_args!("awaits"), format_args!("{}", printable(awaits)));
     }
     emit(format_args!("ring_hash"), format_args!("{}", config.ring_hash.name()));
     emit(format_args!("vnodes"), format_args!("{}", config.points_per_weight));
@@ -126,7 +127,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         let is_it = |node: &&RingNodeView| node.id == member.id && node.boot == member.boot;
         let ring_node = view.ring_nodes.iter().find(is_it);
         if let Some(node) = ring_node.filter(|node| !node.zone.is_empty()) {
-            emit(format_args!("member:{id}:zone"), format_args!("{}", node.zone));
+            emit(format_args!("member:{id}:zone"), format_args!("{}", printable(&node.zone)));
         }
         if let Some(node) = ring_node.filter(|node| node.rank > 0) {
             emit(format_args!("member:{id}:rank"), format_args!("{}", node.rank));

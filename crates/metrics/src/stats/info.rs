@@ -10,6 +10,7 @@ use std::time::Duration;
 pub use ringlane_config::settings::policy_name as eviction_name;
 
 use super::{ConnectionCounters, Snapshot};
+use ringlane_config::values::printable;
 use ringlane_shard::counters::Counters;
 use ringlane_types::key::Database;
 
@@ -89,7 +90,7 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
         uptime_in_seconds = uptime,
         uptime_in_days = uptime / 86_400,
         io_threads_active = snapshot.cores.len(),
-        availability_zone = snapshot.config.zone().unwrap_or_default(),
+        availability_zone = printable(snapshot.config.zone().unwrap_or_default()),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt::{self, Write};
 
 use super::{Emit, Snapshot, emit};
+use ringlane_config::values::printable;
 use ringlane_engine::PREFIX_DELIMITER;
 use ringlane_shard::Eviction;
 
@@ -37,7 +38,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         verbosity = snapshot.verbosity,
         oldest = oldest,
         evictions = on(config.eviction != Eviction::None),
-        domain_socket = Given(config.unix_socket.as_ref().map(|socket| socket.path.display())),
+        domain_socket = Given(config.unix_socket.as_ref().map(|socket| printable(&socket.path.to_string_lossy()))),
         umask = format_args!("{umask:o}"),
         shutdown_command = yes(config.permissions.shutdown),
         growth_factor = "1.25",

@@ -2,6 +2,7 @@
 
 use super::meta::base64;
 use crate::Output;
+use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Hit, Marks};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -52,10 +53,13 @@ impl Dump {
             }
             Dump::Requests => {
                 line.extend_from_slice(b"mg ");
-                // A key from a binary protocol may contain bytes that would end a token.
-                if hit.marks.has(Marks::BINARY_KEY)
-                    || hit.key.iter().any(|byte| b" \r\n".contains(byte))
-                {
+                // A key from another protocol may contain bytes that would end a token.
+                let is_encoded = hit.marks.has(Marks::BINARY_KEY) || !is_word(hit.key);
+                let length = if is_encoded { hit.key.len().div_ceil(3) * 4 } else { hit.key.len() };
+                if length > MEMCACHED_KEY_BYTES_MAX {
+                    // No request of this protocol can name it.
+                    return;
+                } else if is_encoded {
                     base64::encode(hit.key, |bytes| line.extend_from_slice(bytes));
                     line.extend_from_slice(b" b\r\n");
                 } else {
@@ -80,10 +84,28 @@ fn unix_seconds(deadline: Deadline) -> Option<u64> {
     (!deadline.is_never()).then(|| deadline.as_millis().div_ceil(1000))
 }
 
-/// Appends a key as one word. Other protocols allow bytes that would end it, or the line: these become `%XX`.
+fn is_word(key: &[u8]) -> bool {
+    str::from_utf8(key).is_ok_and(|key| !key.contains(|it: char| it == ' ' || it.is_control()))
+}
+
+/// Appends a key as one printable word. Spaces, control characters and invalid UTF-8 become `%XX`.
+/// So does a `%` that would read as such an escape, which keeps distinct keys distinct.
 pub fn append_word(key: &[u8], line: &mut Vec<u8>) {
-    for &byte in key {
-        if b" \r\n".contains(&byte) { url_encode(&[byte], line) } else { line.push(byte) }
+    let is_escape = |rest: &str| {
+        let byte = rest.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        byte.is_some_and(|byte| byte == b'%' || !byte.is_ascii_graphic())
+    };
+    for chunk in key.utf8_chunks() {
+        let text = chunk.valid();
+        for (at, letter) in text.char_indices() {
+            let (bytes, rest) = text[at..].split_at(letter.len_utf8());
+            if letter == ' ' || letter.is_control() || letter == '%' && is_escape(rest) {
+                url_encode(bytes.as_bytes(), line);
+            } else {
+                line.extend_from_slice(bytes.as_bytes());
+            }
+        }
+        url_encode(chunk.invalid(), line);
     }
 }
 
@@ -165,5 +187,23 @@ mod tests {
             lines(Dump::Cache, b"k", Deadline::from_exptime(30, NOW), false),
             b"ITEM k [3 b; 1700000030 s]\r\nEND\r\n"
         );
+    }
+
+    #[test]
+    fn listed_keys_are_printable_distinct_and_fetchable() {
+        let word = |key: &[u8]| {
+            let mut line = Vec::new();
+            append_word(key, &mut line);
+            String::from_utf8(line).unwrap()
+        };
+        assert_eq!(
+            [word(b"a b"), word(b"a%20b"), word(b"a%2520b")],
+            ["a%20b", "a%2520b", "a%252520b"]
+        );
+        assert_eq!(word(b"\x1b[\xc2\x9b\xff"), "%1B[%C2%9B%FF");
+        assert_eq!(word("50%é%3A".as_bytes()), "50%é%3A");
+        let listed = |key: &[u8]| lines(Dump::Requests, key, Deadline::NEVER, false);
+        assert_eq!(listed(b"\x1b"), b"OK\r\nmg Gw== b\r\nEN\r\n");
+        assert_eq!([listed(&[b'k'; 251]), listed(&[b' '; 187])], [b"OK\r\nEN\r\n"; 2]);
     }
 }

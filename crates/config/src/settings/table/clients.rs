@@ -223,7 +223,8 @@ pub(super) static ROWS: &[Setting] = &[
     setting("change-channel", Keys, field!(notifications.change_channel, NAME))
         .help(
             "Publish each key change on this channel, as JSON with `key`, `database`, `timestamp` \
-             (ms) and `action`: set, delete, touch (new TTL), expire, evict or flush",
+             (ms) and `action`: set, delete, touch (new TTL), expire, evict or flush. A key that is not \
+             UTF-8 also has `key_base64`",
         )
         .line_with("changes", |config| {
             Some(format!("published on {}", config.notifications.change_channel.as_ref()?))
