@@ -288,6 +288,11 @@ impl Admin {
         {
             (body["status"], body["reason"], is_safe) = (name.into(), reason.into(), false);
         }
+        if let (Some(view), Some(cluster)) = (self.node.members(), &self.node.settings().cluster)
+            && let Some(summary) = view.summary(cluster.replication)
+        {
+            body["summary"] = summary.into();
+        }
         let mut body =
             if in_detail { body } else { serde_json::json!({ "status": body["status"] }) };
         if let sets @ 1.. = self.node.stored.sets().len() {

@@ -165,6 +165,9 @@ impl Cluster {
     fn members_table(&self) -> String {
         let mut text = String::new();
         let figure = |name| self.figure(name);
+        if !figure("summary").is_empty() {
+            let _ = writeln!(text, "{}", figure("summary"));
+        }
         let _ = writeln!(
             text,
             "cluster {}, seen from {}: epoch {}, {} replicas, write quorum {}, read quorum {}\n",

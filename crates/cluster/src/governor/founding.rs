@@ -12,6 +12,7 @@ use rand::RngExt;
 
 use super::log_lines::log;
 use super::{Governor, GovernorEffect, Known, refounding};
+use crate::membership::{GossipRefusal, Terms};
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
 use ringlane_types::time::Instant;
@@ -38,6 +39,8 @@ pub(super) struct Founding {
     report_at: Instant,
     /// What was in the way when this node last looked.
     obstacle: Option<Obstacle>,
+    /// The latest node that has refused this one, and a sentence with its reason.
+    refusal: Option<(SocketAddr, String)>,
 }
 
 /// Why a node does not found a cluster yet.
@@ -51,6 +54,8 @@ enum Obstacle {
     Away(Arc<str>),
     /// Nodes that this one was told of have not been met.
     Missing(Vec<String>),
+    /// One of them has refused this node, as the sentence says.
+    Refused(String),
     /// Fewer nodes than a write quorum have met.
     TooFew { needed: usize, met: usize, missing: Vec<String> },
     /// These nodes have data of the cluster that is to be founded anew.
@@ -67,6 +72,7 @@ impl fmt::Display for Obstacle {
             Obstacle::Unheard(id) => {
                 write!(text, "waiting for {id} to say whether it belongs to a cluster")
             }
+            Obstacle::Refused(sentence) => text.write_str(sentence),
             Obstacle::Joining(id) => write!(text, "asking to join the cluster of {id}"),
             Obstacle::Away(id) => write!(text, "waiting for {id}, which may belong to a cluster"),
             Obstacle::Missing(nodes) => {
@@ -96,6 +102,7 @@ impl Founding {
             ready_since: None,
             report_at: now.after(REPORT_PERIOD),
             obstacle: None,
+            refusal: None,
         }
     }
 }
@@ -115,6 +122,12 @@ impl Governor {
             .or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard));
         let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
         founding.obstacle = founding.obstacle.or_else(clock_behind);
+        founding.refusal.take_if(|(by, _)| self.living().any(|it| it.identity.gossip == *by));
+        if let (Some(Obstacle::Missing(_) | Obstacle::TooFew { .. }), Some((_, sentence))) =
+            (&founding.obstacle, &founding.refusal)
+        {
+            founding.obstacle = Some(Obstacle::Refused(sentence.clone()));
+        }
         if founding.obstacle.is_some() {
             founding.ready_since = None;
         } else {
@@ -150,6 +163,23 @@ impl Governor {
         };
         let roster = roster.at_link_version(self.common_link_version());
         self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
+    }
+
+    /// Records that the node at `by`, which has `terms`, refuses this one. Returns the sentence.
+    pub(super) fn note_refusal(
+        &mut self,
+        by: SocketAddr,
+        reason: GossipRefusal,
+        terms: &Terms,
+    ) -> String {
+        let settings = &self.settings;
+        let differences = (reason == GossipRefusal::Parameters).then(|| {
+            settings.membership.terms.differences(terms, settings.ring, settings.replication)
+        });
+        let why = differences.flatten().unwrap_or_else(|| reason.sentence().into());
+        let sentence = format!("{by} refuses this node: {why}");
+        self.founding.iter_mut().for_each(|it| it.refusal = Some((by, sentence.clone())));
+        sentence
     }
 
     /// Why this node belongs to no cluster yet; `None` once it knows of one.

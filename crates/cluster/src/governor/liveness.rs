@@ -41,9 +41,8 @@ impl Governor {
                     let text = format!("refused {from}: {}", reason.sentence());
                     log_datagram(effects, LogKind::Refused, from, text);
                 }
-                MembershipEffect::RefusedBy { from, reason } => {
-                    let sentence = reason.sentence();
-                    let text = format!("{from} refuses this node: {sentence}");
+                MembershipEffect::RefusedBy { from, reason, terms } => {
+                    let text = self.note_refusal(from, reason, &terms);
                     log_datagram(effects, LogKind::RefusedBy, from, text);
                 }
                 MembershipEffect::Superseded { by } => {

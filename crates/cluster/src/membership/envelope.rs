@@ -79,7 +79,7 @@ pub(super) enum Opened {
     /// Not to be believed. `tell`: its sender asked to be let in and deserves an answer.
     Refused { reason: GossipRefusal, tell: bool },
     /// Its sender claims to refuse us; the nonce shows whether it was asked.
-    RefusedUs { reason: GossipRefusal, nonce: u64, other: Option<IdHolder> },
+    RefusedUs { reason: GossipRefusal, terms: Terms, nonce: u64, other: Option<IdHolder> },
     /// Of the right cluster. What it proves beyond that tell its nonce, or the cookie it shows.
     Accepted { kind: Kind, head: Head, body: Vec<u8> },
 }
@@ -210,7 +210,7 @@ impl Envelope {
             false => self.ciphers.is_empty().then_some(Cow::Borrowed(body)),
         };
         if kind == Kind::Refused {
-            return refusal(body, authentic.is_some()).unwrap_or(Opened::Noise);
+            return refusal(body, terms, authentic.is_some()).unwrap_or(Opened::Noise);
         }
         if let Some(reason) = self.terms.refuse(&terms) {
             return refused(reason);
@@ -300,7 +300,7 @@ fn nonce(sender: NodeKey, sequence: u64) -> Nonce {
 /// What a refusal says. The reason of a node that was asked is believed even without the key: a
 /// node with another key cannot prove that it has one, and only a line in the log follows. That our
 /// id is taken ends the process, so that must be `authentic`.
-fn refusal(body: &[u8], authentic: bool) -> Option<Opened> {
+fn refusal(body: &[u8], terms: Terms, authentic: bool) -> Option<Opened> {
     let mut reader = Reader::new(body);
     let nonce = reader.u64().ok()?;
     let reason = GossipRefusal::from_wire(reader.u8().ok()?)?;
@@ -311,5 +311,5 @@ fn refusal(body: &[u8], authentic: bool) -> Option<Opened> {
         }
         _ => None,
     };
-    Some(Opened::RefusedUs { reason, nonce, other })
+    Some(Opened::RefusedUs { reason, terms, nonce, other })
 }

@@ -119,6 +119,8 @@ pub enum MembershipEffect {
         from: SocketAddr,
         /// Why.
         reason: GossipRefusal,
+        /// The terms of that node.
+        terms: Terms,
     },
     /// This node was replaced: another process, which answered itself, runs under its id, or the
     /// cluster knows a later boot of it, since this one was started with a clock set back or was

@@ -31,9 +31,9 @@ impl Membership {
                     self.datagrams.refuse(from, nonce, reason, None, bytes.len(), now, effects);
                 }
             }
-            Opened::RefusedUs { reason, nonce, other } => {
+            Opened::RefusedUs { reason, terms, nonce, other } => {
                 let Some(probe) = self.datagrams.contacts.answered(nonce, now) else { return };
-                effects.push(MembershipEffect::RefusedBy { from, reason });
+                effects.push(MembershipEffect::RefusedBy { from, reason, terms });
                 if let Some(other) = other {
                     self.on_id_in_use(probe, other, now, effects);
                 }

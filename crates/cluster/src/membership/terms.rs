@@ -3,9 +3,12 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::quorum::Replication;
-use ringlane_ring::RingParameters;
+use ringlane_ring::{REPLICAS_MAX, RingHash, RingParameters};
 use ringlane_types::key::Databases;
 use ringlane_types::wire::{CodecError, Reader, Writer};
+
+/// The highest `--vnodes` that [`Terms::differences`] recognises.
+const POINTS_SEARCHED: u32 = 4096;
 
 /// What all members of a cluster must have in common, as digests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,9 +21,7 @@ impl Terms {
     /// The terms of the cluster called `name`, which places and replicates keys like this.
     pub fn new(name: &str, ring: RingParameters, replication: Replication) -> Self {
         let (write, read) = (replication.write_quorum(), replication.read_quorum());
-        let RingParameters { hash, points_per_weight, replicas } = ring;
-        let text = format!("{hash:?} {points_per_weight} {replicas} {write} {read}");
-        Self { cluster: xxh3_64(name.as_bytes()), parameters: xxh3_64(text.as_bytes()) }
+        Self { cluster: xxh3_64(name.as_bytes()), parameters: digest(ring, write, read) }
     }
 
     /// The same terms, of a cluster that keeps each of these databases whole on one preference list.
@@ -40,6 +41,45 @@ impl Terms {
         }
     }
 
+    /// The flags whose values differ in `theirs`, where `self` has `ring` and `replication`.
+    ///
+    /// Every link version sends only digests, so the values are found by search. `None` if that
+    /// fails, as it does when `--vnodes` and another value differ.
+    pub fn differences(
+        &self,
+        theirs: &Terms,
+        ring: RingParameters,
+        replication: Replication,
+    ) -> Option<String> {
+        let own = (ring, replication.write_quorum(), replication.read_quorum());
+        let rings = RingHash::NAMES.into_iter().flat_map(|(_, hash)| {
+            (1..=REPLICAS_MAX as u8).map(move |replicas| RingParameters { hash, replicas, ..ring })
+        });
+        let quorums = rings.flat_map(|it| {
+            (1..=it.replicas).flat_map(move |w| (1..=it.replicas).map(move |r| (it, w, r)))
+        });
+        let points = (1..=POINTS_SEARCHED)
+            .map(|points_per_weight| (RingParameters { points_per_weight, ..ring }, own.1, own.2));
+        let values = |terms: &Terms, (ring, write, read): (RingParameters, u8, u8)| {
+            let pinned = u16::try_from(terms.parameters ^ digest(ring, write, read)).ok()?;
+            let pinned = Some(Databases::from_bits(pinned)).filter(|it| *it != Databases::NONE);
+            Some([
+                ("replicas", ring.replicas.to_string()),
+                ("write-quorum", write.to_string()),
+                ("read-quorum", read.to_string()),
+                ("ring-hash", ring.hash.name().into()),
+                ("vnodes", ring.points_per_weight.to_string()),
+                ("pinned-databases", pinned.map_or("none".into(), |it| it.to_string())),
+            ])
+        };
+        let there = quorums.chain(points).find_map(|candidate| values(theirs, candidate))?;
+        let pairs = values(self, own)?.into_iter().zip(there).filter(|(here, there)| here != there);
+        let sentences = pairs.map(|((flag, here), (_, there))| {
+            format!("--{flag} is {here} here and {there} in the cluster")
+        });
+        Some(Vec::from_iter(sentences).join("; "))
+    }
+
     /// Appends the terms to a message.
     pub fn write(&self, out: &mut impl Writer) {
         out.put_u64(self.cluster);
@@ -50,6 +90,11 @@ impl Terms {
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(Self { cluster: reader.u64()?, parameters: reader.u64()? })
     }
+}
+
+fn digest(ring: RingParameters, write: u8, read: u8) -> u64 {
+    let RingParameters { hash, points_per_weight, replicas } = ring;
+    xxh3_64(format!("{hash:?} {points_per_weight} {replicas} {write} {read}").as_bytes())
 }
 
 /// Why a node is not listened to.
@@ -99,5 +144,33 @@ impl GossipRefusal {
         use GossipRefusal::*;
         let all = [Cluster, Parameters, Key, Replay, NotListed, IdInUse, Version, ClusterId];
         all.into_iter().find(|reason| *reason as u8 == number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_values_that_differ_are_recovered_from_the_digests() {
+        let (ring, alone) = (RingParameters::default(), Replication::default());
+        let told = |theirs| Terms::new("a", ring, alone).differences(&theirs, ring, alone);
+        let two = Terms::new(
+            "a",
+            RingParameters { replicas: 2, ..ring },
+            Replication::new(2, 2, 1).unwrap(),
+        );
+        assert_eq!(
+            told(two).unwrap(),
+            "--replicas is 1 here and 2 in the cluster; --write-quorum is 1 here and 2 in the cluster"
+        );
+        let points = Terms::new("a", RingParameters { points_per_weight: 7, ..ring }, alone);
+        let text = told(points.pinning(Databases::from_bits(2))).unwrap();
+        assert!(
+            text.ends_with(
+                "7 in the cluster; --pinned-databases is none here and 1 in the cluster"
+            ),
+            "{text}"
+        );
     }
 }

@@ -326,9 +326,8 @@ fn an_outsider_is_refused_and_both_sides_learn_why() {
         world.run(Duration::from_secs(5));
         assert!(world.alive(1).is_empty() && world.alive(3).is_empty(), "{reason:?}");
         assert!(world.events(1).contains(&MembershipEffect::Refused { from: address(3), reason }));
-        assert!(
-            world.events(3).contains(&MembershipEffect::RefusedBy { from: address(1), reason })
-        );
+        let is_refusal = |effect: &MembershipEffect| matches!(effect, MembershipEffect::RefusedBy { from, reason: why, .. } if (*from, *why) == (address(1), reason));
+        assert!(world.events(3).iter().any(is_refusal));
     }
 }
 

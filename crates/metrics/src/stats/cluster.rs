@@ -11,6 +11,7 @@ use ringlane_cluster::governor::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster::membership::Health;
+use ringlane_cluster::quorum::Replication;
 use ringlane_config::values::printable;
 use ringlane_ring::Point;
 
@@ -68,6 +69,29 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// The state of the cluster in one line, such as "degraded: 2 of 3 alive; one more failure stops
+    /// writes". `None` until there is a cluster.
+    pub fn summary(&self, replication: Replication) -> Option<String> {
+        let members = std::num::NonZero::new(self.ring_nodes.len())?.get();
+        let dead = || self.ring_nodes.iter().filter(|node| node.health == Health::Dead);
+        let (alive, replicas) = (members - dead().count(), usize::from(replication.replicas()));
+        let state = if alive == members && members >= replicas { "healthy" } else { "degraded" };
+        let mut text = format!("{state}: {alive} of {members} alive");
+        if state == "degraded" && replication.is_strict() {
+            // The ranges of a replaced node have other replicas.
+            let holders = self.ring_nodes.iter().filter(|node| node.weight > 0).count();
+            let copies =
+                replicas.min(holders).saturating_sub(dead().filter(|it| it.weight > 0).count());
+            let spare = copies.checked_sub(replication.write_quorum().into());
+            text += &match spare.min(alive.checked_sub(members.div_ceil(2))) {
+                None => "; writes can fail".into(),
+                Some(0) => "; one more failure stops writes".into(),
+                Some(spare) => format!("; {} more failures stop writes", spare + 1),
+            };
+        }
+        Some(text)
+    }
+
     /// Where a node of the ring takes other nodes.
     pub fn link_of(&self, node: &RingNodeView) -> Option<SocketAddr> {
         let found = self.members.binary_search_by(|member| member.id.cmp(&node.id));
@@ -94,6 +118,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     emit(format_args!("epoch"), format_args!("{}", view.epoch));
     if let Some(awaits) = &view.awaits {
         emit(format_args!("awaits"), format_args!("{}", printable(awaits)));
+    }
+    if let Some(summary) = view.summary(replication) {
+        emit(format_args!("summary"), format_args!("{summary}"));
     }
     emit(format_args!("ring_hash"), format_args!("{}", config.ring_hash.name()));
     emit(format_args!("vnodes"), format_args!("{}", config.points_per_weight));

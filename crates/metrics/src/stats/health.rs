@@ -73,7 +73,9 @@ pub fn report(
         row
     };
     if let Some((view, _)) = cluster {
-        page["members"] = view.members.iter().map(row).collect();
+        // A node that has left the roster and exited is no member.
+        let is_member = |it: &&MemberStatus| it.weight.is_some() || it.health != Health::Dead;
+        page["members"] = view.members.iter().filter(is_member).map(row).collect();
     }
     (status, page)
 }
