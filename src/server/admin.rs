@@ -30,6 +30,7 @@ use ringlane_admin::steering::SteeringRequest;
 use ringlane_config::Config;
 use ringlane_config::descriptors::ADMIN_CONNECTIONS_MAX;
 use ringlane_metrics::stats::health::{self, NodeStatus};
+use ringlane_metrics::stats::history::History;
 use ringlane_metrics::stats::{self, Snapshot, Topic, prometheus};
 use ringlane_protocol::MemcachedCommand;
 use ringlane_protocol::hosts::FOREIGN_HOST;
@@ -40,6 +41,7 @@ use ringlane_types::time::Instant as WallTime;
 mod console;
 mod errand;
 mod flush;
+mod history;
 mod keys;
 mod login;
 mod reports;
@@ -81,15 +83,23 @@ pub(super) fn open(config: &Config) -> Result<Option<Socket>, (String, io::Error
     open().map(Some).map_err(|error| (address.to_string(), error))
 }
 
-/// Serves the pages forever. `cluster` is empty on a standalone node, and until it knows its own address.
+/// Samples the statistics forever, and serves the pages if there is a `listener`. `cluster` is empty
+/// on a standalone node, and until it knows its own address.
 pub(super) async fn serve(
-    listener: TcpListener,
+    listener: Option<TcpListener>,
     node: Arc<Node>,
     mesh: Rc<ControlMesh>,
     cluster: Rc<OnceCell<Rc<ClusterDriver>>>,
 ) {
-    let (served, last_command_at) = (RefCell::default(), Cell::default());
-    let admin = Rc::new(Admin { node, mesh, cluster, served, last_command_at });
+    let (served, last_command_at, history) = Default::default();
+    let admin = Rc::new(Admin { node, mesh, cluster, served, last_command_at, history });
+    match listener {
+        Some(listener) => or(admin.keep_history(), accept(listener, &admin)).await,
+        None => admin.keep_history().await,
+    }
+}
+
+async fn accept(listener: TcpListener, admin: &Rc<Admin>) {
     loop {
         take_turns().await;
         match listener.accept().await {
@@ -118,6 +128,7 @@ struct Admin {
     last_command_at: Cell<WallTime>,
     /// Open connections in order of arrival; at most [`ADMIN_CONNECTIONS_MAX`].
     served: RefCell<Vec<Served>>,
+    history: RefCell<History>,
 }
 
 /// A connection as seen by the others.

@@ -44,8 +44,8 @@ async fn run(
 ) {
     let mesh = Rc::new(ControlMesh::new(node.clone(), lanes));
     let cluster = Rc::new(OnceCell::new());
-    let pages = admin.map(|socket| {
-        let listener = glommio_fd::listener(socket);
+    let pages = (admin.is_some() || others.is_some()).then(|| {
+        let listener = admin.map(glommio_fd::listener);
         let pages = admin::serve(listener, node.clone(), mesh.clone(), cluster.clone());
         glommio::spawn_local(pages)
     });

@@ -21,6 +21,7 @@ use super::governor_notice::{GovernorNotice, Replicated};
 use super::identity::{Boot, Identity, NodeKey};
 use super::membership::{Membership, MembershipEvent, MembershipSettings};
 use super::message::{Messages, NodeMessage};
+use super::node_usage::NodeUsage;
 use super::quorum::Replication;
 use super::roster::{Roster, RosterChange, RosterMember};
 use super::roster_consensus::{
@@ -156,6 +157,8 @@ pub struct Governor {
     hot_here: HotPoints,
     hot_anywhere: HotPoints,
     hot_list: HotList,
+    /// The latest usage of this node and of the living others.
+    usage: BTreeMap<NodeKey, NodeUsage>,
 }
 
 #[derive(Clone, Debug)]
@@ -203,6 +206,7 @@ impl Governor {
             hot_here: HotPoints::default(),
             hot_anywhere: HotPoints::default(),
             hot_list: HotList::default(),
+            usage: BTreeMap::new(),
         }
     }
 
@@ -282,6 +286,7 @@ impl Governor {
                 self.vouching.horizon = self.vouching.horizon.max(before);
             }
             GovernorEvent::Replicated(core, replicated) => self.core_replicated(core, replicated),
+            GovernorEvent::Usage(usage) => self.share_usage(usage, effects),
             GovernorEvent::Forget(node) => self.forget(node, now, effects),
             GovernorEvent::Released { core, epoch } => {
                 self.departures.released.insert(core, epoch);
@@ -501,6 +506,7 @@ impl Governor {
             }
             NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
             NodeMessage::Leave(message) => self.leave_message(from, message, effects),
+            NodeMessage::Usage(usage) => drop(self.usage.insert(from, usage)),
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             NodeMessage::Replicated { since, until } => {
                 self.member_replicated(from, Replicated { since, until });

@@ -9,7 +9,7 @@ use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::errand::{Errand, in_time, unavailable};
+use super::errand::{Errand, Told, in_time, unavailable};
 use super::reports::{json_response, wanted_key};
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_metrics::stats::url_encoded;
@@ -17,6 +17,8 @@ use ringlane_types::users::User;
 
 /// Bytes that are shown of a value; the rest of a longer one stays where it is.
 const VALUE_BYTES_MAX: usize = 16 << 10;
+/// Elements that are shown of a collection.
+const ROWS_MAX: usize = 50;
 /// About how many keys one request of `/keys` looks at.
 const KEYS_AT_ONCE: &[u8] = b"200";
 
@@ -107,6 +109,38 @@ async fn show(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
         let last = (VALUE_BYTES_MAX - 1).to_string();
         let value = errand.ask(&[b"GETRANGE", key, b"0", last.as_bytes()]).await?;
         page["value_base64"] = Base64::encode_string(value.bytes()).into();
+    } else {
+        // The facts above stay useful if the elements are too long, or forbidden to this user.
+        match elements(errand, &kind, key).await {
+            Ok(rows) => page["rows"] = rows,
+            Err(refusal) => page["rows_error"] = refusal.body.trim_end().into(),
+        }
     }
     Ok(page)
+}
+
+/// The first elements of a collection, each as a row of percent-encoded cells.
+async fn elements(errand: &mut Errand, kind: &str, key: &[u8]) -> Result<Value, HttpResponse> {
+    let (count, last) = (ROWS_MAX.to_string(), (ROWS_MAX - 1).to_string());
+    let (count, last) = (count.as_bytes(), last.as_bytes());
+    let (command, width): (&[&[u8]], _) = match kind {
+        "list" => (&[b"LRANGE", key, b"0", last], 1),
+        "set" => (&[b"SSCAN", key, b"0", b"COUNT", count], 1),
+        "hash" => (&[b"HSCAN", key, b"0", b"COUNT", count], 2),
+        "zset" => (&[b"ZRANGE", key, b"0", last, b"WITHSCORES"], 2),
+        _ => (&[b"XRANGE", key, b"-", b"+", b"COUNT", count], 1),
+    };
+    let reply = errand.ask(command).await?;
+    let items = match reply.list() {
+        [_cursor, items] if command[0].ends_with(b"SCAN") => items.list(),
+        items => items,
+    };
+    let cell = |item: &Told| url_encoded(item.bytes());
+    let row = |items: &[Told]| -> Value {
+        match items[0].list() {
+            [id, fields] => std::iter::once(id).chain(fields.list()).map(cell).collect(),
+            _ => items.iter().map(cell).collect(),
+        }
+    };
+    Ok(items.chunks(width).take(ROWS_MAX).map(row).collect())
 }

@@ -33,6 +33,7 @@ pub(super) enum JsonPage {
     HotKeys,
     Memory,
     Rates,
+    History,
     Clients,
     ClusterStatus,
     ClusterDistribution,
@@ -49,6 +50,7 @@ impl JsonPage {
             b"/hotkeys" => JsonPage::HotKeys,
             b"/memory" => JsonPage::Memory,
             b"/rates" => JsonPage::Rates,
+            b"/history" => JsonPage::History,
             b"/clients" => JsonPage::Clients,
             b"/cluster/status" => JsonPage::ClusterStatus,
             b"/cluster/distribution" => JsonPage::ClusterDistribution,
@@ -76,6 +78,7 @@ impl Admin {
             JsonPage::HotKeys => self.with_snapshot(StatsRequest::Totals, hot_keys).await?,
             JsonPage::Memory => self.with_snapshot(StatsRequest::Totals, memory::page).await?,
             JsonPage::Rates => self.with_snapshot(StatsRequest::Totals, rates::report).await?,
+            JsonPage::History => self.history.borrow().page(self.node.clock.uptime()),
             JsonPage::Clients => self.clients(user).await?,
             JsonPage::ClusterStatus => self.with_snapshot(StatsRequest::Totals, members).await?,
             JsonPage::ClusterDistribution => shares(self.view()?.ring()),
@@ -117,6 +120,7 @@ impl Admin {
         json!({
             "user": user.map(|user| String::from_utf8_lossy(&user.name)),
             "node_id": config.cluster.as_ref().map(|cluster| &*cluster.node_id),
+            "persistence": config.snapshots.is_some(),
             "databases": config.limits().databases,
             "version": env!("CARGO_PKG_VERSION"),
         })

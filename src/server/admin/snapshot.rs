@@ -67,6 +67,9 @@ impl Admin {
             "last_duration_ms": status.last_duration.map(|time| time.as_millis() as u64),
             "last_bytes": status.last_bytes,
             "failure": status.failure,
+            "log": self.node.snapshot_status().and_then(|it| it.journal).map(|log| {
+                json!({ "bytes": log.bytes, "queued_bytes": log.queued_bytes, "failure": log.failure })
+            }),
         })))
     }
 }

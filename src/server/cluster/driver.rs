@@ -226,7 +226,7 @@ impl ClusterDriver {
     }
 
     /// Passes an event to the governor and performs its effects.
-    pub(super) fn event(self: &Rc<Self>, event: GovernorEvent<'_>) {
+    pub(crate) fn event(self: &Rc<Self>, event: GovernorEvent<'_>) {
         let clocks = self.node.clock.reading();
         let now = clocks.time;
         let mut effects = {

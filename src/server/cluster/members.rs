@@ -55,6 +55,7 @@ pub(super) fn view(
         awaits: None,
         hot_points: governor.hot_points(),
         hot_keys: governor.hot_keys(),
+        usage: governor.usage().collect(),
         is_filled: governor.is_filled(),
         departure: governor.departure(),
         ..ClusterView::default()

@@ -8,6 +8,7 @@ use super::super::governor_notice::{GovernorNotice, Replicated};
 use super::super::identity::{Boot, NodeKey};
 use super::super::membership::Health;
 use super::super::timescale::ClockAdjustment;
+use crate::node_usage::NodeUsage;
 use ringlane_ring::Point;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::log_limiter::LogKind;
@@ -20,6 +21,8 @@ pub enum GovernorEvent<'b> {
     Start,
     /// The next deadline has passed; harmless at any time.
     Tick,
+    /// The current usage of this node.
+    Usage(NodeUsage),
     /// A gossip datagram.
     Datagram {
         /// Its sender according to the socket.

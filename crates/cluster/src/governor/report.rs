@@ -1,10 +1,15 @@
 //! What a governor shows to operators.
 
 use super::rebalancing::Status;
-use super::{Governor, KeyRates, MemberStatus};
+use super::{Governor, GovernorEffect, KeyRates, MemberStatus};
 use crate::identity::{Boot, Identity, NodeKey};
 use crate::membership::Health;
+use crate::message::NodeMessage;
+use crate::node_usage::NodeUsage;
 use ringlane_ring::Point;
+
+/// The link version that introduced [`NodeMessage::Usage`].
+const USAGE_LINK_VERSION: u16 = 18;
 
 /// Whether this node is leaving its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,6 +46,19 @@ impl Governor {
     /// The keys that clients ask for most, through all nodes together, the hottest first.
     pub fn hot_keys(&self) -> KeyRates {
         self.hot_list.sums(|_| true)
+    }
+
+    /// The latest usage that each living node has reported.
+    pub fn usage(&self) -> impl Iterator<Item = (NodeKey, NodeUsage)> {
+        self.usage.iter().map(|(node, usage)| (*node, *usage))
+    }
+
+    pub(super) fn share_usage(&mut self, usage: NodeUsage, effects: &mut Vec<GovernorEffect>) {
+        self.usage.retain(|node, _| self.known.get(node).is_some_and(|known| known.alive));
+        self.usage.insert(self.identity().key, usage);
+        if self.roster().is_some_and(|roster| roster.link_version() >= USAGE_LINK_VERSION) {
+            self.send_to_all(&NodeMessage::Usage(usage), effects);
+        }
     }
 
     /// All members and former members that are remembered, this node included, by id.

@@ -6,6 +6,7 @@ use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
 use super::{LeaveMessage, WaitNote};
+use crate::node_usage::NodeUsage;
 use ringlane_types::MemoryPressure;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -120,6 +121,8 @@ pub enum NodeMessage<'b> {
         /// Its system clock.
         system: Instant,
     },
+    /// The sender's usage, every few seconds. Since link version 18.
+    Usage(NodeUsage),
     /// The keys that the sender's clients ask for most.
     HotKeys {
         /// A key with its database, and its requests per minute, u32, for each.
@@ -253,6 +256,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 162);
                 [time, system].into_iter().for_each(|time| out.put_u64(time.as_millis()));
             }
+            NodeMessage::Usage(usage) => {
+                out.put_u8(NODE_TAGS + 163);
+                usage.write(out);
+            }
             NodeMessage::HotKeys { rates } => {
                 out.put_u8(NODE_TAGS + 10);
                 out.put(rates);
@@ -363,6 +370,7 @@ impl<'b> NodeMessage<'b> {
                 let [time, system] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
                 NodeMessage::Clock { time, system }
             }
+            163 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
             _ => return Err(CodecError::Unknown),
         };

@@ -91,6 +91,11 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         NodeMessage::FlushRequest { ticket: 1, flushed: crate::flushed::Flushed::NOTHING },
         NodeMessage::Memory(ringlane_types::MemoryPressure::Critical),
         NodeMessage::FlushReply { ticket: 1, newest: Version(2) },
+        NodeMessage::Usage(crate::node_usage::NodeUsage {
+            items: 1,
+            bytes: 2,
+            ..Default::default()
+        }),
         NodeMessage::Clock { time: Version(1 << 20).instant(), system: Version(2 << 20).instant() },
         NodeMessage::Pull { epoch: 1, cursor: 2, bytes_max: 3 },
         NodeMessage::Pulled { epoch: 1, cursor: 2, next: Some(3), merges: b"m", expected_bytes: 0 },

@@ -1,5 +1,6 @@
 //! `stats cluster`: the members and the traffic between them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use ringlane_cluster::governor::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster::membership::Health;
+use ringlane_cluster::node_usage::NodeUsage;
 use ringlane_cluster::quorum::Replication;
 use ringlane_config::values::printable;
 use ringlane_ring::Point;
@@ -58,6 +60,8 @@ pub struct ClusterView {
     pub hot_points: Vec<Point>,
     /// The keys that clients ask for most, through all nodes together.
     pub hot_keys: KeyRates,
+    /// What the living nodes hold and serve, a few seconds ago.
+    pub usage: BTreeMap<NodeKey, NodeUsage>,
     /// Why there is no cluster yet.
     pub awaits: Option<String>,
     /// Whether this node is a member, and the rebalancing that its join caused has finished.
@@ -164,6 +168,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         }
         if let Some(millis) = member.clock_skew_millis {
             emit(format_args!("member:{id}:clock_skew_ms"), format_args!("{millis}"));
+        }
+        for (name, value) in view.usage.get(&member.key).iter().flat_map(|it| it.figures()) {
+            emit(format_args!("member:{id}:{name}"), format_args!("{value}"));
         }
         if let Some(breaker) = breaker(snapshot.cores, member.key) {
             emit(format_args!("member:{id}:breaker"), format_args!("{breaker}"));

@@ -65,7 +65,12 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     super::loops::render(snapshot.cores, emit);
 }
 
-/// The same as JSON.
+/// The figures of the last ten seconds as JSON.
+pub(super) fn shortest_window(snapshot: &Snapshot<'_>) -> Value {
+    by_window(snapshot.cores).take(1).flat_map(|(_, times)| figures(&times)).collect()
+}
+
+/// All that `stats latency` has, as JSON.
 pub fn page(snapshot: &Snapshot<'_>) -> Value {
     let object = |times: &LatencyHistogram| -> Map<String, Value> {
         figures(times).into_iter().map(|(name, value)| (name.into(), value.into())).collect()

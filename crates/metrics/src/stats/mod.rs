@@ -32,6 +32,7 @@ mod cores;
 pub mod distribution;
 mod general;
 pub mod health;
+pub mod history;
 mod hot_keys;
 pub mod info;
 pub mod json;

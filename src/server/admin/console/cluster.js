@@ -49,6 +49,8 @@ function memberTable() {
     ["State", (it) => badge(it.state, STATES[it.state])],
     ["Data", (it) => dataBadge(it, it.clusterEpoch)],
     ["Address", (it) => (it.zone ? `${it.address}, zone ${it.zone}` : it.address)],
+    ["Items", (it) => count(it.items), "number"],
+    ["Memory", (it) => bytes(it.bytes), "number"],
     ["Weight", (it) => it.weight, "number"],
     ["Keys", (it) => percent(it.keys), "number"],
     ["Copies", (it) => percent(it.copies), "number"],
@@ -88,6 +90,19 @@ function keyFinder(found) {
   return [el("form", { class: "row", onsubmit: find }, field("Where is a key?", input), el("button", {}, "Find")), answer];
 }
 
+/** The sums over the members that have reported their usage, as tiles. */
+function totals(members) {
+  const reported = members.filter((member) => "items" in member);
+  const sum = (name) => (reported.length ? reported.reduce((all, member) => all + member[name], 0) : NaN);
+  const where = reported.length === 1 ? "on 1 node" : `on ${reported.length} nodes`;
+  return [
+    ["Requests/s", count(sum("requests_per_second")), where],
+    ["Items", count(sum("items")), `${where}, each copy counted`],
+    ["Item memory", bytes(sum("bytes")), `of ${bytes(sum("limit_bytes"))}`],
+    ["Connections", exact(sum("connections")), where],
+  ];
+}
+
 export function cluster(who) {
   if (who.node_id === null) {
     return { nodes: [card("Cluster", null, empty("This node is standalone. Start it with --cluster-listen to bootstrap or join a cluster."))] };
@@ -95,6 +110,7 @@ export function cluster(who) {
   let [status, point] = [null, null];
   let ring = { epoch: 0, nodes: [], owners: [] };
   const [figures, members, copying] = [tiles(), memberTable(), transfers()];
+  const [summary, sums] = [el("p", { class: "note" }), tiles()];
   const picture = svg("svg", { class: "ring", viewBox: "-150 -150 300 300", role: "img", "aria-label": "The ring" });
   const draw = () => picture.replaceChildren(...drawRing(ring, status?.members ?? [], point));
 
@@ -103,9 +119,14 @@ export function cluster(who) {
     if (!latest.cluster_enabled) return;
     if (latest.epoch > 0 && latest.epoch !== ring.epoch) ring = await ask("cluster/distribution");
     status = latest;
+    const holders = status.members.filter((member) => member.roster === "member");
+    const reachable = Math.max(0, Math.min(status.replicas, holders.length) - holders.filter((it) => it.state === "dead").length);
+    summary.textContent = status.summary ?? "";
+    summary.className = `note ${status.summary?.startsWith("healthy") ? "good" : "warn"}`;
+    sums.show(totals(status.members));
     figures.show([
       ["Cluster", status.cluster_name, status.awaits ?? `epoch ${status.epoch}`],
-      ["Replicas per key", status.replicas, `write quorum ${status.write_quorum}, read quorum ${status.read_quorum}`],
+      ["Replicas per key", reachable < status.replicas ? `${reachable} of ${status.replicas}` : status.replicas, `write quorum ${status.write_quorum}, read quorum ${status.read_quorum}`],
       ["Hinted writes", count(status.hints), status.hints ? `the oldest is ${span(status.replication_lag)} old` : "none pending"],
       ["Quorum failures", exact(status.quorum_failures), "requests with too few replicas"],
     ]);
@@ -124,5 +145,5 @@ export function cluster(who) {
   const left = card("Ring", "The outer ring shows each node's share of the keys, the inner ring its ranges. Pale nodes are not responding.", picture, finder);
   const about = "Keys: the share for which the node is the first replica. Copies: the node's share of all replicas.";
   const right = el("div", { class: "stack" }, card("Members", about, members.node), card("Transfers", null, copying.node));
-  return { nodes: [figures.node, el("div", { class: "split" }, left, right)], refresh };
+  return { nodes: [summary, figures.node, sums.node, el("div", { class: "split" }, left, right)], refresh };
 }

@@ -1,7 +1,7 @@
 // The key browser. It asks only when told to: each look is a read like any client's, and is counted as one.
 
 import { ask } from "./api.js";
-import { card, el, empty, field, hint, textInput } from "./dom.js";
+import { card, el, empty, field, hint, table, textInput } from "./dom.js";
 import { bytes, exact, keyParameter, keyText, span } from "./format.js";
 
 // One click lists at least this many keys, unless that takes more than so many requests.
@@ -24,6 +24,17 @@ function valueOf(item) {
     !isText && hint("The value is not text, so its bytes are shown."),
     isCut && hint(`These are the first ${bytes(start.length)}.`),
   ];
+}
+
+const COLUMNS = { list: ["Element"], set: ["Member"], hash: ["Field", "Value"], zset: ["Member", "Score"], stream: ["Id", "Fields"] };
+
+/** The first elements of a collection. The last column has all remaining cells of a row. */
+function elementsOf({ type, rows, elements }) {
+  const titles = COLUMNS[type];
+  const cells = (row, at) => (at < titles.length - 1 ? [row[at]] : row.slice(at)).map(keyText).join(" ");
+  const shown = table(titles.map((title, at) => [title, (row) => cells(row, at), "wrap key"]), "It has no elements.");
+  shown.show(rows);
+  return [shown.node, rows.length < elements && hint(`These are ${rows.length} of ${exact(elements)} elements.`)];
 }
 
 function facts(item) {
@@ -74,7 +85,8 @@ function itemCard(database, deleted) {
     request(path, "GET", (item) => {
       if (item.type === "none") return [note("There is no such key.", "")];
       const title = el("h2", { class: "key" }, keyText(item.key));
-      return [title, facts(item), "value_base64" in item && valueOf(item), deleter(remove)];
+      const contents = "rows" in item ? elementsOf(item) : "value_base64" in item ? valueOf(item) : note(`Its elements cannot be shown: ${item.rows_error}.`, "warn");
+      return [title, facts(item), contents, deleter(remove)];
     });
   }
 

@@ -2,7 +2,7 @@
 //
 // A view is a function of who has logged in. It returns its `nodes`, and may have `sample(stats, latency)`, which
 // gets every reading of these pages; `refresh()`, called each second while it is shown, or once if it `isStatic`; and
-// `enter(query)`, called when it is opened.
+// `enter(query)`, called when it is opened. `recall(samples)` gets the node's history before the first reading.
 
 import { Refusal, ask, forgetPassword, usePassword } from "./api.js";
 import { cluster } from "./cluster.js";
@@ -104,15 +104,27 @@ function showNode(who, state, trouble) {
   say(byId("trouble"), trouble);
 }
 
+/** The badge of the header. A cluster that lacks a member says so on every tab. */
+function stateOf({ status, reason, summary }) {
+  if (status === "degraded" && summary?.startsWith(status)) return badge(summary, "warn");
+  if (status === "ok") return badge("healthy", "good");
+  return badge([status, reason].filter(Boolean).join(": "), status === "no quorum" ? "bad" : "warn");
+}
+
 async function read(own) {
+  if (!own.hasHistory) {
+    const { samples } = await ask("history");
+    if (own !== session) return;
+    own.views.forEach((view) => view.recall?.(samples));
+    own.hasHistory = true;
+  }
   const stats = await ask("stats?topics=general,cores");
   if (own !== session) return;
   const times = await ask("latency");
   if (own !== session) return;
   const health = await ask("health");
   if (own !== session) return;
-  const state = health.status === "ok" ? badge("healthy", "good") : badge([health.status, health.reason].filter(Boolean).join(": "), "warn");
-  showNode(own.who, state, "");
+  showNode(own.who, stateOf(health), "");
   own.views.forEach((view) => view.sample?.(stats, times));
   if (!own.shown.isStatic && !own.shown.isRefused) await refresh(own.shown);
 }

@@ -1,5 +1,6 @@
 // The first view: what the node does now, from the differences between two readings of its counters.
 
+import { ask } from "./api.js";
 import { el, tiles } from "./dom.js";
 import { bytes, count, exact, micros, percent, span } from "./format.js";
 import { plot } from "./plot.js";
@@ -27,29 +28,52 @@ function rates(before, now) {
 
 const hitRatio = (hits, misses) => hits / (hits + misses);
 
-export function overview() {
+/** The state of the snapshots and of the write-ahead log, as tiles. */
+function persistence(page) {
+  const { saving, saved_at_ms: savedAt, last_bytes: size, failure, log } = page;
+  const last = savedAt === null ? "none yet" : `${span(Math.max(0, Date.now() - savedAt) / 1000)} ago`;
+  return [
+    ["Last snapshot", failure ? "failed" : last, failure ?? (saving ? "one is being written" : size ? bytes(size) : "")],
+    log === null
+      ? ["Write-ahead log", "off", "a crash loses the writes since the last snapshot"]
+      : ["Write-ahead log", log.failure ? "failing" : "on", log.failure ?? `${bytes(log.bytes)}, ${bytes(log.queued_bytes)} queued`],
+  ];
+}
+
+export function overview(who) {
+  const stored = tiles();
+  if (!who.persistence) stored.show([["Persistence", "off", "--snapshot-dir and --log-dir keep the data on disk"]]);
   const figures = tiles();
   const plots = {
     requests: plot("Requests", "Per second. Gets and sets count only this node's items.", ["all", "gets", "sets"], count),
-    latency: plot("Latency", "Time from request arrival to reply, over 10 s.", ["p50", "p99", "p99.9"], micros),
-    hits: plot("Hit ratio", "Gets that found their key.", ["hits"], percent, { top: 1 }),
+    latency: plot("Latency", "Time from request arrival to reply, over 10 s, on a logarithmic axis.", ["p50", "p99", "p99.9"], micros, { isLogarithmic: true }),
+    hits: plot("Hit ratio", "Reads that found their key.", ["hits"], percent, { top: 1 }),
     network: plot("Network", "Client traffic in bytes per second.", ["sent", "received"], bytes, { isBinary: true }),
     busy: plot("Cores", "Share of the time spent working.", ["average", "busiest"], percent, { top: 1 }),
     evictions: plot("Evictions", "Items removed per second to make room.", ["evicted"], count),
   };
   let before = null;
 
-  function sample(stats, { windows: { "10s": times } }) {
+  /** Plots a reading that is `age` seconds old. */
+  function draw(stats, times, age) {
     const now = counters(stats);
     const { of, busy } = rates(before, now);
     const hits = hitRatio(of("get_hits"), of("get_misses"));
     before = now;
-    plots.requests.add([of("requests"), of("cmd_get"), of("cmd_set")]);
-    plots.latency.add(times.calls ? [times.p50_us, times.p99_us, times.p999_us] : []);
-    plots.hits.add([hits]);
-    plots.network.add([of("bytes_written"), of("bytes_read")]);
-    plots.busy.add([busy.reduce((sum, share) => sum + share) / busy.length, Math.max(...busy)]);
-    plots.evictions.add([of("evictions")]);
+    plots.requests.add([of("requests"), of("cmd_get"), of("cmd_set")], age);
+    plots.latency.add(times.calls ? [times.p50_us, times.p99_us, times.p999_us] : [], age);
+    plots.hits.add([hits], age);
+    plots.network.add([of("bytes_written"), of("bytes_read")], age);
+    plots.busy.add([busy.reduce((sum, share) => sum + share) / busy.length, Math.max(...busy)], age);
+    plots.evictions.add([of("evictions")], age);
+    return { now, of, hits };
+  }
+
+  const recall = (samples) => samples.forEach((it) => draw(it.stats, it.latency, it.age_ms / 1000));
+  const refresh = async () => who.persistence && stored.show(persistence(await ask("snapshot")));
+
+  function sample(stats, { windows: { "10s": times } }) {
+    const { now, of, hits } = draw(stats, times, 0);
     figures.show([
       ["Requests/s", count(of("requests")), `${count(now.requests)} in total`],
       ["Hit ratio", percent(hits), `${percent(hitRatio(now.get_hits, now.get_misses))} overall`],
@@ -61,5 +85,5 @@ export function overview() {
   }
 
   const all = el("div", { class: "plots" }, Object.values(plots).map(({ node }) => node));
-  return { nodes: [figures.node, all], sample };
+  return { nodes: [figures.node, stored.node, all], sample, recall, refresh };
 }

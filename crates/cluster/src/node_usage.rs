@@ -1,0 +1,45 @@
+//! What a node holds and serves. Members exchange it, so that any node can show the cluster's totals.
+
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+/// The usage of one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeUsage {
+    /// Its items, each copy counted.
+    pub items: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Its memory limit in bytes.
+    pub limit_bytes: u64,
+    /// Its open client connections.
+    pub connections: u64,
+    /// The requests of its clients.
+    pub requests_per_second: u64,
+}
+
+impl NodeUsage {
+    /// Each figure with its name.
+    pub fn figures(&self) -> [(&'static str, u64); 5] {
+        [
+            ("items", self.items),
+            ("bytes", self.bytes),
+            ("limit_bytes", self.limit_bytes),
+            ("connections", self.connections),
+            ("requests_per_second", self.requests_per_second),
+        ]
+    }
+
+    pub(crate) fn write(&self, out: &mut impl Writer) {
+        self.figures().into_iter().for_each(|(_, value)| out.put_u64(value));
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(Self {
+            items: reader.u64()?,
+            bytes: reader.u64()?,
+            limit_bytes: reader.u64()?,
+            connections: reader.u64()?,
+            requests_per_second: reader.u64()?,
+        })
+    }
+}

@@ -1,0 +1,22 @@
+//! Samples the statistics for the console's plots and for the totals of the cluster.
+
+use super::Admin;
+use crate::server::control_mesh::StatsRequest;
+use ringlane_cluster::governor::GovernorEvent;
+use ringlane_metrics::stats::{Snapshot, history};
+
+impl Admin {
+    /// Takes a sample every few seconds, forever.
+    pub(super) async fn keep_history(&self) {
+        loop {
+            glommio::timer::sleep(history::PERIOD).await;
+            let record = |snapshot: &Snapshot<'_>| self.history.borrow_mut().record(snapshot);
+            // A core that is loading or stopping does not report, which leaves a gap.
+            if let Ok(usage) = self.with_snapshot(StatsRequest::Totals, record).await
+                && let Some(driver) = self.cluster.get()
+            {
+                driver.event(GovernorEvent::Usage(usage));
+            }
+        }
+    }
+}
