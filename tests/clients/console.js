@@ -104,6 +104,13 @@ async function deletesAKey(page) {
   assert.equal(await redis("EXISTS", KEY), ":0");
 }
 
+async function showsACollection(page) {
+  assert.equal(await redis("HSET", "profile", "name", MARKUP), ":1");
+  await page.getByLabel("Key", { exact: true }).fill("profile");
+  await press(page, "Get");
+  await page.getByRole("row", { name: `name ${MARKUP}` }).waitFor();
+}
+
 async function logsOut(page) {
   await press(page, "Log out");
   await page.getByLabel("Password").waitFor();
@@ -159,7 +166,7 @@ async function main() {
   page.on("console", (line) => line.type() === "error" && !/status of (40[13]|503)/.test(line.text()) && faults.push(line.text()));
   page.on("request", (request) => new URL(request.url()).hostname !== "127.0.0.1" && faults.push(request.url()));
   try {
-    const steps = [refusesWhoMayNot, showsTheNode, deletesAKey, logsOut, followsTheRightsOfAUser];
+    const steps = [refusesWhoMayNot, showsTheNode, deletesAKey, showsACollection, logsOut, followsTheRightsOfAUser];
     for (const step of [...steps, needsNoLoginWithoutUsersAndFitsAPhone]) await step(page);
     assert.deepEqual(faults, []);
   } catch (error) {

@@ -191,3 +191,26 @@ fn a_node_with_more_weight_gets_more_keys_and_only_who_has_the_key_gives_it() {
     wait_for("the other node to know", || share() > 0.7);
     cluster.wait_ready();
 }
+
+#[test]
+fn status_leads_with_the_margin_and_has_the_usage_of_all_members() {
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
+    cluster.nodes[0].client().store("key", b"value");
+    wait_for("the usage of all", || {
+        let view = cluster.nodes[0].view();
+        view.iter().filter(|(name, value)| name.ends_with(":items") && *value == "1").count() == 3
+    });
+    assert!(shown(&cluster.nodes[0], &["status"]).starts_with("healthy: 3 of 3 alive\n"));
+    cluster.nodes[2].kill();
+    let degraded = "degraded: 2 of 3 alive; one more failure stops writes\n";
+    wait_for(degraded, || shown(&cluster.nodes[0], &["status"]).starts_with(degraded));
+}
+
+#[test]
+fn a_node_with_other_quorums_says_which_value_differs() {
+    let cluster = Cluster::form(3, &THREE_COPIES);
+    let mut node = Node::new("late", Some(&cluster.nodes[0]), &[]);
+    let difference = "--replicas is 1 here and 3 in the cluster";
+    node.spawn().wait_for_log(difference);
+    wait_for(difference, || shown(&node, &["status"]).contains(difference));
+}

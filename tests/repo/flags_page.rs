@@ -13,8 +13,8 @@ const HEAD: &str = "\
 `ringlane [serve]` and `ringlane check` take these flags. `--config FILE` reads them from a TOML
 file, with the long names as keys (`max-item-size = \"2MiB\"`); flags take precedence.
 
-- SIZE is `512k`, `64MiB` or `1GiB`; a plain number counts MiB. DURATION is `500ms`, `3s`, `10m` or
-  `1h`. SECS and MICROS are plain numbers.
+- SIZE is `512k`, `64MiB`, `512Mi` or `1.5g`; a plain number counts MiB. A duration is `500ms`, `15min`,
+  `1h30m` or `1d`; a plain number counts seconds, or the unit of MICROS and MINUTES.
 - A flag without a value is a switch; `=false` turns it off.
 - **live** settings change without a restart, through `PATCH /config` on the admin port and (except
   for the quorums) `CONFIG SET` and SIGHUP.
@@ -23,9 +23,14 @@ file, with the long names as keys (`max-item-size = \"2MiB\"`); flags take prece
 const FOOT: &str = "
 ## memcached's flags
 
-`-U 0`, `-u`, `-R`, `-f`, `-n`, `-B auto` and the `-o` options that tune memcached's internals are
+`-U 0`, `-R`, `-f`, `-n`, `-B auto` and the `-o` options that tune memcached's internals are
 accepted and ignored. `-o idle_timeout=SECS` and `-o ssl_*` take effect. Flags whose absence would
 be noticed, such as `-d`, `-S` and `-e`, are refused with the reason.
+
+## Redis' flags
+
+`--maxmemory` takes Redis' units, in which a plain number counts bytes. Other common directives are
+aliases above, or are refused with the name of the right flag.
 ";
 
 fn row(setting: &Setting) -> String {

@@ -59,7 +59,8 @@ impl Node {
 
     /// A page's status line and body.
     fn page(&self, path: &str) -> (String, String) {
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         let answer = self.raw(request.as_bytes());
         let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
         let length = format!("Content-Length: {}\r\n", body.len());

@@ -15,6 +15,7 @@ mod clocks;
 mod collections;
 mod compact_protocol;
 mod data_integrity;
+mod defaults;
 mod event_loop_latency;
 mod hash_flooding;
 mod http;

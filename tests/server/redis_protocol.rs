@@ -328,7 +328,7 @@ fn what_people_type_is_understood_on_the_port_for_redis() {
     );
     assert!(told(b"set a 0 0 1\r\n").starts_with("-ERR syntax error"), "not memcached's set");
     assert!(told(b"SET a \"b\r\nPING\r\n").starts_with("-ERR Protocol error: unbalanced quotes"));
-    assert_eq!(told(b"POST / HTTP/1.1\r\nHost: a\r\n\r\nSET a stolen\r\n"), "");
+    assert_eq!(told(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a stolen\r\n"), "");
     assert_eq!(told(b"GET a\r\n"), "$3\r\nb c\r\n");
 }
 
@@ -557,7 +557,7 @@ fn whoever_is_told_to_try_help_gets_it_within_a_transaction_too() {
 
 #[test]
 fn scripts_are_refused_plainly() {
-    let server = Server::listening(&["--cores", "1"]);
+    let server = Server::listening(&["--cores", "1", "--scripts", "off"]);
     let mut connection = Connection::open(&server.address().to_string(), Form::Arrays);
     for command in ["EVAL \"return 1\" 0", "evalsha x 0", "SCRIPT LOAD x", "FCALL f 0"] {
         let refusal = "-ERR scripts are switched off: start the server with --scripts on";

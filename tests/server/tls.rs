@@ -165,7 +165,7 @@ fn no_port_answers_plainly_if_all_are_encrypted() {
     for (port, request, expected) in [
         (main, "mn\r\nquit\r\n", "MN"),
         (redis, "PING\r\nQUIT\r\n", "+PONG"),
-        (admin, "GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n", &metric),
+        (admin, "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n", &metric),
     ] {
         let mut client = TlsClient::connect(port, "node", &authority.client(&TLS13, None));
         client.expect(request, "");

@@ -257,7 +257,7 @@ impl<'b> NodeMessage<'b> {
                 [time, system].into_iter().for_each(|time| out.put_u64(time.as_millis()));
             }
             NodeMessage::Usage(usage) => {
-                out.put_u8(NODE_TAGS + 163);
+                out.put_u8(NODE_TAGS + 164);
                 usage.write(out);
             }
             NodeMessage::HotKeys { rates } => {
@@ -370,7 +370,7 @@ impl<'b> NodeMessage<'b> {
                 let [time, system] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
                 NodeMessage::Clock { time, system }
             }
-            163 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
+            164 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
             _ => return Err(CodecError::Unknown),
         };
