@@ -109,7 +109,10 @@ impl Coordinator {
 
     /// Takes over the intents of a store that has just been loaded.
     pub(super) fn load_intents<S: ReplicaStore, O>(&mut self, turn: &mut Turn<'_, S, O>) {
-        for intent in Intent::load_all(turn.store, self.settings.pinned, turn.now) {
+        let (intents, newest) = Intent::load_all(turn.store, self.settings.pinned, turn.now);
+        // The log may hold versions of a faster clock that arrived after the last provenance.
+        self.clock.pass(newest);
+        for intent in intents {
             let point = self.point_of(intent.first_key());
             if !self.is_undecided(point, intent.version) {
                 self.intents.insert(point, intent);

@@ -62,14 +62,16 @@ impl Intent {
     }
 
     /// Reads all intents of a store that has just been loaded, and removes incomplete ones.
+    /// Also returns the newest version of any record, since the scan visits them all.
     pub(in crate::coordinator) fn load_all(
         store: &mut impl ReplicaStore,
         pinned: Databases,
         now: Instant,
-    ) -> Vec<Self> {
-        let (mut parts, mut cursor) = (BTreeMap::new(), Some(0));
+    ) -> (Vec<Self>, Version) {
+        let (mut parts, mut cursor, mut newest) = (BTreeMap::new(), Some(0), Version::NONE);
         while let Some(from) = cursor {
             cursor = store.scan(from, SCAN_STEP, now, &mut |Scanned { key, record, .. }| {
+                newest = newest.max(record.version);
                 if let Some(live) = record.visible(now).filter(|_| is_intent(key.bytes)) {
                     parts.insert(KeyBuf::from(key), (record.version, live.value.to_vec()));
                 }
@@ -90,7 +92,7 @@ impl Intent {
                 None => parts.iter().for_each(|(key, _)| store.forget(key.get(), *version)),
             }
         }
-        intents
+        (intents, newest)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -192,7 +194,7 @@ mod tests {
             moved.keys[0].0 = Key::from(name).into();
             moved.persist(store, pinned, NOW);
             assert_eq!(moved.part_key(0, pinned).unwrap().get().tag(pinned), name);
-            assert_eq!(Intent::load_all(store, pinned, NOW)[0].keys, moved.keys);
+            assert_eq!(Intent::load_all(store, pinned, NOW).0[0].keys, moved.keys);
         }
     }
 
@@ -202,7 +204,8 @@ mod tests {
         let mut intents = [intent(7, 2), intent(8, 10_000), intent(9, 200)];
         intents.iter_mut().for_each(|intent| intent.persist(store, pinned, NOW));
         store.forget(intents[2].part_key(1, pinned).unwrap().get(), Version(9));
-        let loaded = Intent::load_all(store, pinned, NOW);
+        let (loaded, newest) = Intent::load_all(store, pinned, NOW);
+        assert_eq!(newest, Version(9));
         assert!(format!("{loaded:?}") == format!("{:?}", &intents[..2]));
         intents[..2].iter().for_each(|intent| intent.erase(store, pinned));
         assert_eq!(store.record_count(), 0);
