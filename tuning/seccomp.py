@@ -224,7 +224,7 @@ def ask_admin(port):
     except ConnectionRefusedError:
         return
     with connection:
-        connection.sendall(b"GET /metrics HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n")
+        connection.sendall(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         answer = b""
         while part := connection.recv(MIB):
             answer += part

@@ -65,7 +65,7 @@ fn a_node_shows_its_cluster_on_its_admin_port_and_to_clients_that_need_no_login(
     let cluster = Cluster::form(3, &THREE_COPIES);
     let node = &cluster.nodes[1];
     let status = shown(node, &["status"]);
-    assert!(status.starts_with("cluster ringlane, seen from n1: epoch "), "{status}");
+    assert!(status.contains("\ncluster ringlane, seen from n1: epoch "), "{status}");
     for id in ["n0", "n1", "n2"] {
         assert!(
             status.lines().any(|line| line.starts_with(&format!("{id}    alive "))),

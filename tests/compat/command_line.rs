@@ -102,8 +102,11 @@ fn every_setting_is_accepted_as_a_file_key_and_as_a_flag() {
             let lines = release.input(&format!("config/{name}"));
             let flags: Vec<_> = lines.iter().map(|it| as_flag(&variables.substitute(it))).collect();
             let file = format!("--config {}", variables.config_file(&release, &name));
+            // `check` refuses a memory directory on a disk, as the server does. It creates none.
+            let is_warm = flags.iter().any(|flag| flag.starts_with("--memory-dir"));
+            let in_memory = if is_warm { "--memory-dir /dev/shm/ringlane-checked" } else { "" };
             for arguments in [file, flags.join(" ")] {
-                let output = run(&format!("check {arguments}"));
+                let output = run(format!("check {arguments} {in_memory}").trim_end());
                 let error = String::from_utf8_lossy(&output.stderr);
                 assert!(output.status.success(), "{}/input/config/{name}: {error}", release.name);
             }

@@ -75,12 +75,19 @@ pub fn as_text(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
         return Err("is encoded as UTF-16: save it as UTF-8".into());
     }
     let mut text = Zeroizing::new(Vec::with_capacity(bytes.len() + 1));
-    let lines = bytes.split(|&byte| byte == b'\n').map(|it| it.strip_suffix(b"\r").unwrap_or(it));
-    for line in lines.flat_map(|line| line.split(|&byte| byte == b'\r')) {
-        text.extend_from_slice(line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line));
-        text.push(b'\n');
+    let mut rest = bytes;
+    while !rest.is_empty() {
+        rest = rest.strip_prefix("\u{feff}".as_bytes()).unwrap_or(rest);
+        let end = rest.iter().position(|byte| b"\r\n".contains(byte)).unwrap_or(rest.len());
+        text.extend_from_slice(&rest[..end]);
+        rest = match &rest[end..] {
+            [b'\r', b'\n', next @ ..] | [_, next @ ..] => {
+                text.push(b'\n');
+                next
+            }
+            [] => &[],
+        };
     }
-    text.pop();
     match text.contains(&0) {
         true => Err("is binary or encoded as UTF-16: give a text file in UTF-8".into()),
         false => Ok(text),

@@ -11,8 +11,14 @@ use super::*;
 /// Statuses that take users, a failing cluster or a full node, and have their tests with those.
 const ELSEWHERE: [&str; 6] = ["401", "429", "503", "504", "507", "default"];
 /// Fields of every answer, or of its framing.
-const COMMON: [&str; 5] =
-    ["Cache-Control", "Connection", "Content-Length", "Content-Type", "Transfer-Encoding"];
+const COMMON: [&str; 6] = [
+    "Cache-Control",
+    "Connection",
+    "Content-Length",
+    "Content-Type",
+    "Cross-Origin-Resource-Policy",
+    "Transfer-Encoding",
+];
 const JSON: &str = "Content-Type: application/json";
 
 /// Requests, each a line, a field and a body. `TAG` stands for the ETag of the key `known`.
@@ -21,6 +27,8 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("HEAD /cache/known", "If-None-Match: TAG", ""),
     ("GET /cache/known", "Range: bytes=1-2\r\nIf-Range: TAG", ""),
     ("GET /cache/known", "Range: bytes=99-", ""),
+    ("GET /cache/known", "If-Match: \"987654321\"", ""),
+    ("HEAD /cache/known", "If-Match: TAG", ""),
     ("GET /cache/long", "", ""),
     ("HEAD /cache/long", "", ""),
     ("GET /cache/list", "", ""),

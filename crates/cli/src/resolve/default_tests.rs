@@ -54,6 +54,8 @@ fn giving_a_computed_default_changes_nothing() {
         let (_, value) = COMPUTED.iter().find(|(it, _)| *it == name).expect(name);
         let mut others = Settings::of(&format!("--tls-ca a {ALL_SECTIONS}"));
         others.take("memory-dir");
+        // Listing the CPUs changes the default of `pin`.
+        let others = if name == "cpus" { Settings::of("--pin auto").or(others) } else { others };
         let (mut without, mut with) = without_and_with(name, value, others);
         // Only the getter computes this default.
         for config in [&mut without, &mut with] {

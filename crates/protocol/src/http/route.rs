@@ -162,8 +162,9 @@ fn compared(head: &Head<'_>) -> Result<Option<u64>, Refusal> {
         (None | Some(b"*"), None) => Ok(None),
         (Some(list), None) => {
             let mut tokens = tokens(list, false);
-            // A weak or foreign tag matches no version.
-            let first = tokens.next().ok_or(FAILED_CONDITION)?;
+            // A weak or foreign tag matches no version. A word without quotes is no tag.
+            let refusal = if list.ends_with(b"\"") { FAILED_CONDITION } else { BAD_CONDITION };
+            let first = tokens.next().ok_or(refusal)?;
             tokens.all(|it| it == first).then_some(Some(first)).ok_or(BAD_CONDITION)
         }
     }

@@ -51,7 +51,7 @@ fn a_request_stands_for_a_command_or_is_refused() {
         ("POST /cache/a/incr?by=-2", "", "decr a"),
         ("GET http://node:80/cache/a", "", "get a"),
         ("PUT /cache/a", "Content-Length: 18446744073709551615", "set a"),
-        ("POST /cache/a/incr", "If-Match: \"0\"", "400"),
+        ("POST /cache/a/incr", "If-Match: \"0\"", "412"),
         ("GET /cache/", "", "404"),
         ("GET /", "", "404"),
         ("GET /openapi.json", "", "200"),

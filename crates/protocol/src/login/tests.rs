@@ -53,7 +53,7 @@ fn memcacheds_text_logs_in_by_a_set_and_refuses_all_else_in_its_words() {
         ("quit\r\n", "unauthenticated"),
         ("\r\n", "unauthenticated"),
         ("add a 0 0 12\r\n", "unauthenticated"),
-        ("SET a 0 0 12\r\n", "unauthenticated"),
+        ("sET a 0 0 12\r\n", "unauthenticated"),
         ("set a 0 0\r\n", "unauthenticated"),
         ("set a 0 0 x\r\n", "unauthenticated"),
         ("set a 0 0 -1\r\n", "unauthenticated"),

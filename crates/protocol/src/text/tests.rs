@@ -27,7 +27,7 @@ impl Driver {
             hash_secret: &HashSecret::of_seed(7),
             scratch: &scratch,
         };
-        let mut decoder = Decoder::default();
+        let mut decoder = Decoder::Text(TextDecoder::default());
         let mut told = Vec::new();
         let mut at = 0;
         let mut ends = cuts.iter().map(|cut| cut % (input.len() + 1)).collect::<Vec<_>>();

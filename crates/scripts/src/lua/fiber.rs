@@ -127,6 +127,7 @@ impl Drop for Fiber {
 
 #[cfg(test)]
 mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::time::Duration;
 
     use super::*;
@@ -140,8 +141,13 @@ mod tests {
     fn another_thread_can_neither_resume_nor_end_a_fiber() {
         let mut travelling = fiber();
         let meter = Rc::downgrade(&travelling.stack.as_ref().unwrap().meter);
-        let panic = std::thread::spawn(move || travelling.resume()).join().unwrap_err();
+        // With another home, this thread is a foreign one.
+        let home = std::mem::take(&mut travelling.home);
+        let other = Arc::clone(&travelling.home);
+        let panic = catch_unwind(AssertUnwindSafe(|| travelling.resume())).unwrap_err();
         assert!(panic.downcast_ref::<&str>().is_some_and(|it| it.contains("only on the core")));
+        drop(travelling);
+        home.0.lock().unwrap().append(&mut other.0.lock().unwrap());
         assert!(meter.upgrade().is_some());
         drop(fiber());
         assert!(meter.upgrade().is_none());

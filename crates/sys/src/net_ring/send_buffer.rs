@@ -75,7 +75,7 @@ impl PinnedValues {
     }
 
     /// The item of the next part that is not pinned yet; it is from now on.
-    #[deprecated = "use `Pinned::pending` and `pin`, which need no unsafe code"]
+    #[deprecated = "use `Pinned::pending` and `pin`, which are safe"]
     pub fn next_unpinned(&mut self) -> Option<ItemRef> {
         let values = self.0.as_mut()?;
         let part = values.parts.get(values.unpinned_from)?;
